@@ -3,14 +3,16 @@
 mod base_images;
 mod build;
 mod build_command;
+mod build_platforms;
 mod config;
 mod cp;
+mod docker_build;
 mod down;
 mod env;
 mod exec;
 pub(crate) mod for_git;
 mod history;
-mod images_from;
+pub(crate) mod images_from;
 mod kill;
 mod lifecycle;
 mod local_tags;

@@ -11,6 +11,7 @@ mod container;
 mod engines;
 mod generator;
 mod history;
+mod markers;
 mod members;
 mod neighbors;
 mod observer;

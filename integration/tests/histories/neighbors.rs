@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, bail, ensure};
 use integration::{Cluster, Output, Rig, program_or_skip};
 
+pub(crate) use self::checkout::archive;
 use self::checkout::{Checkout, TAKEN_PORT};
 use self::inventory::Inventory;
 use self::source::Source;

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::Result;
+use image_archive::Hasher;
 
 use crate::images::archive;
 use crate::users::Site;
@@ -77,5 +78,28 @@ fn a_build_keeps_its_lease_while_the_engine_saves_the_image() -> Result<()> {
     ))?;
     let second = fs::read_to_string(site.cluster.dir().join("during-save"))?;
     assert!(second.contains("is still being deployed"), "{second}");
+    Ok(())
+}
+
+#[test]
+fn a_stored_layer_takes_the_place_of_one_that_the_engine_does_not_export() -> Result<()> {
+    let site = site_with_project()?;
+    let save_without_base = || {
+        archive(&site.cluster, &[b"base", b"new"])?;
+        site.ok(&format!(
+            "tar --delete -f image.tar blobs/sha256/{}",
+            Hasher::digest(b"base").hex()
+        ))
+    };
+    save_without_base()?;
+    site.refuses(BUILD, "has not exported layer")?;
+
+    archive(&site.cluster, &[b"base", b"old"])?;
+    site.ok("root image push --file image.tar other:1")?;
+    save_without_base()?;
+    site.refuses("root image push --file image.tar", "the archive is incomplete")?;
+
+    let output = site.ok(&format!("{BUILD} 2>&1"))?;
+    assert!(output.contains("sent 1 of 2 layers"), "{output}");
     Ok(())
 }

@@ -8,6 +8,7 @@ mod queues;
 mod secrets;
 mod site;
 mod speed;
+mod unapplied;
 
 use anyhow::Result;
 

@@ -98,26 +98,49 @@ build*) cp arm64-true.tar built ;;
 esac
 "#;
 
-#[test]
-fn compose_builds_for_the_nodes_unless_the_file_names_a_platform() -> Result<()> {
-    let cluster = cluster()?;
-    let (docker, file) = (cluster.dir().join("docker"), cluster.dir().join("c.yml"));
+/// Runs `compose up --build` on that machine, and returns all its output.
+fn up(cluster: &Cluster, keys: &str, flag: &str) -> Result<String> {
+    let docker = cluster.dir().join("docker");
     fs::write(&docker, DOCKER)?;
     fs::set_permissions(&docker, fs::Permissions::from_mode(0o755))?;
     let path = format!("{}:{}", cluster.dir().display(), std::env::var("PATH")?);
-    for (key, architecture, note) in [
-        ("", "amd64", "for linux/amd64, the platform of the nodes"),
-        (", platform: linux/arm64", "arm64", "which no node has"),
+
+    let file = cluster.dir().join("c.yml");
+    fs::write(&file, format!("services: {{web: {{image: web, build: ., {keys}}}}}"))?;
+    let file = file.display().to_string();
+    let mut up =
+        cluster.ctl_command(0, &["compose", "-p=shop", "-f", &file, "up", "--build", flag]);
+    let done = up.env("PATH", &path).env_remove("DOCKER_DEFAULT_PLATFORM").output()?;
+    Ok(String::from_utf8([done.stdout, done.stderr].concat())?)
+}
+
+#[test]
+fn compose_builds_for_the_nodes_unless_the_file_names_a_platform() -> Result<()> {
+    let cluster = cluster()?;
+    for (keys, architecture, note) in [
+        ("scale: 0", "amd64", "for linux/amd64, the platform of the nodes"),
+        ("scale: 0, platform: linux/arm64", "arm64", "which no node has"),
     ] {
         archive(&cluster, &[architecture], true)?;
-        let service = format!("{{image: web, build: ., scale: 0{key}}}");
-        fs::write(&file, format!("services: {{web: {service}}}"))?;
-        let file = file.display().to_string();
-        let line = ["compose", "-p=shop", "-f", &file, "up", "-d", "--build"];
-        let mut up = cluster.ctl_command(0, &line);
-        let up = up.env("PATH", &path).env_remove("DOCKER_DEFAULT_PLATFORM");
-        assert_has(String::from_utf8(up.output()?.stderr)?, note);
+        assert_has(up(&cluster, keys, "-d")?, note);
         assert_has(stored(&cluster)?, architecture);
     }
+
+    let planned = up(&cluster, "scale: 0", "--dry-run")?;
+    assert_has(&planned, "would build and push image web for linux/amd64");
+    assert_has(planned, "~ platform: linux/arm64 -> linux/amd64");
+    Ok(())
+}
+
+#[test]
+fn an_image_that_no_node_can_run_is_refused_before_anything_changes() -> Result<()> {
+    let cluster = cluster()?;
+    archive(&cluster, &["arm64"], true)?;
+
+    for flag in ["--dry-run", "--no-wait"] {
+        let refusal = up(&cluster, "platform: linux/arm64", flag)?;
+        assert_has(refusal, "nothing was changed: service shop_web needs the platform linux/arm64");
+    }
+    assert_eq!(ctl(&cluster, "service ls -q")?.ok()? + &stored(&cluster)?, "");
     Ok(())
 }

@@ -189,6 +189,7 @@ fn no_command_gives_a_project_the_build_of_another_but_a_push_reaches_all() -> R
 #[test]
 fn a_new_project_builds_its_own_image_and_borrows_one_only_if_it_cannot() -> Result<()> {
     let team = Team::new()?;
+    team.ship("trial", "first")?;
     let branch = team.ship("trial", "branch")?;
     for line in ["stack deploy -c compose.yaml once", "compose -p once up -d --no-build"] {
         assert_has(team.ends(1, line)?, "does not take one of another project (trial)");
@@ -216,6 +217,39 @@ fn a_stack_takes_the_image_of_a_project_that_only_builds() -> Result<()> {
     team.commit("main")?;
     team.ok("compose -p checkout build")?;
     assert_has(team.ok("stack deploy -c compose.yaml live")?, "that project checkout has built");
+    Ok(())
+}
+
+#[test]
+fn a_deploy_that_would_pass_over_a_build_fails_until_the_user_chooses() -> Result<()> {
+    let team = Team::new()?;
+    let own = team.ship("live", "main")?;
+    let deploy = "stack deploy -c compose.yaml live";
+
+    for chosen in ["live", "checkout"] {
+        team.commit(chosen)?;
+        team.ok("compose -p checkout build")?;
+        for line in [deploy, "compose -p live up -d", "service update -d --image web live_web"] {
+            assert_has(team.ends(1, line)?, "--images-from checkout");
+        }
+        team.ok("compose -p live up --dry-run --build")?;
+
+        team.ok(&format!("{deploy} --images-from {chosen}"))?;
+        team.ok(deploy)?;
+        assert_eq!(team.image("live")? == own, chosen == "live");
+    }
+    Ok(())
+}
+
+#[test]
+fn production_takes_the_tag_of_a_commit_that_staging_has_built() -> Result<()> {
+    let team = Team::new()?;
+    for commit in ["one", "two"] {
+        team.declare(&format!("image: 'web:{commit}', build: ."))?;
+        let tested = team.ship("trial", commit)?;
+        team.ok("compose -p live up -d --no-build")?;
+        assert_eq!(team.image("live")?, tested);
+    }
     Ok(())
 }
 

@@ -5,7 +5,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use image_archive::load::{Part, parts};
+use image_archive::{Config, Hasher};
 use integration::{Cluster, Engine, Role, program_or_skip, rig_with_or_skip};
+use serde_json::json;
+use types::image::{Blob, Manifest};
 
 use crate::support::empty_cluster;
 
@@ -127,6 +131,101 @@ fn builds_and_fetches_only_new_layers(
     assert_eq!(cluster.wait_running(0, "shop_web", 1, LIMIT)?, tasks);
     cluster.ctl_ok(0, &["service", "rollback", "shop_web"])?;
     assert_eq!(runs(&cluster)?, "one\n");
+    Ok(())
+}
+
+/// Returns an archive of an image whose layers are empty tar files of these sizes. If `omits_base`,
+/// it names its first layer by the digest of a compressed form, which it does not contain.
+fn archive(name: &str, sizes: &[usize], omits_base: bool) -> Result<Vec<u8>> {
+    let blob =
+        |bytes: &[u8]| Blob { digest: Hasher::digest(bytes), size_bytes: bytes.len() as u64 };
+    let mut layers: Vec<_> = sizes.iter().map(|size| blob(&vec![0; *size])).collect();
+    let ids: Vec<_> = layers.iter().map(|layer| layer.digest.to_string()).collect();
+    if omits_base {
+        layers[0] = blob(b"compressed");
+    }
+
+    let architecture = types::node::normalize_arch(std::env::consts::ARCH);
+    let rootfs = json!({"type": "layers", "diff_ids": ids});
+    let json = json!({"os": "linux", "architecture": architecture, "rootfs": rootfs}).to_string();
+    let config = Config::parse(json.as_bytes())?;
+    let platform = config.platform.clone();
+    let manifest =
+        Manifest { name: name.to_owned(), platform, config: blob(json.as_bytes()), layers };
+
+    let mut bytes = Vec::new();
+    for part in parts(name, &manifest, &config, usize::from(omits_base)) {
+        match part {
+            Part::Bytes(header) => bytes.extend(header),
+            Part::Blob(wanted) if wanted == manifest.config => bytes.extend(json.bytes()),
+            Part::Blob(layer) => bytes.extend(vec![0; layer.size_bytes.try_into()?]),
+        }
+    }
+    Ok(bytes)
+}
+
+#[test]
+#[ignore = "soak: loads images on a host"]
+fn an_image_whose_base_layer_the_containerd_store_has_only_unpacked_is_pushed() -> Result<()> {
+    let Some(rig) = rig_with_or_skip(&[Engine::Docker28Containerd])? else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::on_rig(rig)?;
+    cluster.form(1, 0)?;
+    let engine = cluster.rig()?.engine(1)?;
+
+    let file = cluster.dir().join("image.tar");
+    for (name, sizes) in [("base", &[1024][..]), ("app", &[1024, 2048])] {
+        fs::write(&file, archive(&format!("example.com/{name}:1"), sizes, name == "app")?)?;
+        engine.ok(&format!("docker load -i {}", file.display()))?;
+    }
+
+    let mut push =
+        cluster.ctl_command(0, &["image", "push", "example.com/base:1", "example.com/app:1"]);
+    let pushed = push.env("DOCKER_HOST", format!("unix://{}", engine.0.display())).output()?;
+    let notes = String::from_utf8(pushed.stderr)?;
+    assert!(notes.contains("app:1: stored; sent 1 of 2 layers"), "{notes}");
+    assert!(!engine.ok("docker image ls")?.contains("export."));
+    Ok(())
+}
+
+/// Starts a registry, runs version 1 of an image with Docker Compose, and moves its tag.
+const MOVE_TAG: &str = r#"
+export DOCKER_HOST=unix:///run/docker.sock
+echo "{version: 0.1, storage: {inmemory: {}}, http: {addr: '127.0.0.1:5000'}}" >registry.yml
+setsid -f docker-registry serve registry.yml >/dev/null 2>&1 </dev/null
+for _ in $(seq 120); do busybox wget -qO- http://127.0.0.1:5000/v2/ && break; sleep 0.5; done
+
+image=127.0.0.1:5000/db:17
+publish() {
+  printf 'FROM busybox\nENV VERSION=%s\n' "$1" | DOCKER_BUILDKIT=0 docker build -q -t $image -
+  docker push -q $image
+}
+echo "{services: {db: {image: '$image', command: [sleep, '999'], stop_signal: SIGKILL,
+  volumes: ['data:/data']}}, volumes: {data: {}}}" >compose.yaml
+publish 1; docker-compose up -d; publish 2
+"#;
+
+#[test]
+#[ignore = "soak: runs a registry and Docker Compose on a host"]
+fn a_take_over_keeps_an_image_that_has_lost_its_tag_in_the_containerd_store() -> Result<()> {
+    if program_or_skip("docker-registry")?.is_none() || program_or_skip("docker-compose")?.is_none()
+    {
+        return Ok(());
+    }
+    let Some(rig) = rig_with_or_skip(&[Engine::Docker28Containerd])? else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::on_rig(rig)?;
+    cluster.form(1, 0)?;
+
+    let dir = cluster.dir().join("shop");
+    fs::create_dir(&dir)?;
+    let script = format!("cd {}{MOVE_TAG}", dir.display());
+    cluster.rig()?.on(1, &["sh", "-ec", &script])?;
+
+    up(&cluster, "0", "", &["--take-over"])?;
+    assert_eq!(cluster.ctl_ok(0, &["exec", "shop_db", "sh", "-c", "echo $VERSION"])?, "1\n");
     Ok(())
 }
 

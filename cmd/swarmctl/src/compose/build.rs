@@ -1,17 +1,17 @@
 //! Builds the images of a project with the local Docker, and pushes them to the cluster.
 
-use std::collections::BTreeSet;
-use std::io::Write;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use compose::{Build, Pull, Service, Stack};
 use deploy::builds::{Built, Suspicion, uses_of_name};
-use deploy::release::revision_of;
+use deploy::release::{checkout_of, revision_of};
 use manager_client::pin;
-use types::image::build_name;
+use types::image::{Builder, build_name};
 use types::level::PROJECT_BUILDS;
 
+use super::build_platforms::{self, BuildPlatforms};
+use super::docker_build::{self, LocalImage};
 use super::local_tags::{self, MovedTag};
 use super::{base_images, images_from};
 use crate::client::Client;
@@ -34,19 +34,23 @@ enum When {
 
 /// What the flags of `compose up` say about builds.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Builds {
+pub(super) struct Builds<'a> {
     when: When,
     with_registry_auth: bool,
+    /// Whether the images also go to their registries.
+    pub(super) is_published: bool,
+    /// The ID of the node from which the project is taken over.
+    pub(super) home: Option<&'a str>,
 }
 
-impl Builds {
+impl Builds<'_> {
     pub(super) fn new(build: bool, no_build: bool, with_registry_auth: bool) -> Self {
         let when = match (build, no_build) {
             (true, _) => When::Always,
             (_, true) => When::Never,
             _ => When::Missing,
         };
-        Self { when, with_registry_auth }
+        Self { when, with_registry_auth, is_published: false, home: None }
     }
 }
 
@@ -54,9 +58,9 @@ impl Builds {
 pub(super) struct Images<'a> {
     client: &'a Client,
     pub(super) built: Built,
-    /// The images that did not get their plain tag in the local engine.
-    pub(super) untagged: Vec<String>,
-    moved_tags: Vec<MovedTag>,
+    /// The plain tags that the images have got in the local engine.
+    pub(super) moved_tags: Vec<MovedTag>,
+    local_images: Vec<LocalImage>,
     /// Whether the images are stored as by `image push`.
     is_push: bool,
 }
@@ -66,8 +70,8 @@ impl<'a> Images<'a> {
         Self {
             client,
             built: Built::default(),
-            untagged: Vec::new(),
             moved_tags: Vec::new(),
+            local_images: Vec::new(),
             is_push: false,
         }
     }
@@ -89,7 +93,7 @@ impl<'a> Images<'a> {
     /// The local engine may be a node's, where a service runs whatever has the tag that it names.
     /// So an image gets its plain tag only after the cluster stores that name and refuses it to
     /// other stacks.
-    pub(super) async fn build(&mut self, stack: &Stack, builds: Builds) -> Result<()> {
+    pub(super) async fn build(&mut self, stack: &Stack, builds: Builds<'_>) -> Result<()> {
         let client = self.client;
         let to_build = images_to_build(Some(client), stack, builds).await?;
         if to_build.is_empty() {
@@ -102,54 +106,78 @@ impl<'a> Images<'a> {
 
         self.built = Built::begin(client, &stack.name).await?;
         let nodes = Nodes::fetch(client).await;
-        let foreign = foreign_platform(&nodes).await;
+        let platforms = BuildPlatforms::fetch(client, builds.home).await?;
+        let local_platform = build_platforms::of_local_engine().await;
 
         let project = if self.is_push { "" } else { stack.name.as_str() };
         let mut unpushed = Vec::new();
         for (service, build) in &to_build {
             let image = &service.image;
-            base_images::check(stack, image, build).await?;
+            let mut platform = platforms.of_nodes(stack, image, build);
+            if platform == local_platform && !docker_build::selects_builder(build) {
+                platform = None;
+            }
 
-            let sets_platform = build.flags.iter().any(|flag| flag.starts_with("--platform="));
-            let platform = if sets_platform { None } else { foreign };
-            let target = platform
-                .map(|platform| format!(" for {platform}, the platform of the nodes"))
-                .unwrap_or_default();
-            out::note(&format!("building image {image}{target}"));
-
-            // A context that is a URL has no revision.
-            let revision = revision_of(Path::new(&build.context));
-            let tag = build_name(&stack.name, image);
-            docker_build(image, &tag, build, platform).await?;
+            let made = Made {
+                image,
+                // A context that is a URL has no revision.
+                revision: revision_of(Path::new(&build.context)),
+                checkout: checkout_of(&stack.dir),
+                builder: builder_of(stack, builds.is_published && build.has_image),
+                tag: self.run_docker(stack, image, build, platform.as_ref()).await?,
+            };
 
             // The next build may start from this image, so the tag cannot wait for the end.
-            let is_exposed = match pin::stored(client, project, image).await? {
-                Some(stored) => {
-                    unpushed.push((image, revision));
-                    stored.is_name_exposed
-                }
-                None => self.push(image, &revision, &nodes).await?,
+            let stored = pin::stored(client, project, image).await?;
+            let is_exposed = match &stored {
+                Some(stored) => stored.is_name_exposed,
+                None => self.push(&made, &nodes).await?,
             };
 
             if is_exposed {
-                warn_of_withheld_tag(image, &tag);
-                self.untagged.push(image.clone());
+                warn_of_withheld_tag(image, &build_name(&stack.name, image));
             } else {
-                self.moved_tags.push(local_tags::move_to_build(image, &tag).await?);
+                self.moved_tags.push(local_tags::move_to_build(image, &made.tag).await?);
+            }
+            if stored.is_some() {
+                unpushed.push(made);
             }
         }
 
-        for (image, revision) in unpushed {
-            self.push(image, &revision, &nodes).await?;
+        for made in unpushed {
+            self.push(&made, &nodes).await?;
         }
         Ok(())
     }
 
+    /// Builds one image, and returns the local tag that only this build has.
+    async fn run_docker(
+        &mut self,
+        stack: &Stack,
+        image: &str,
+        build: &Build,
+        platform: Option<&Platform>,
+    ) -> Result<String> {
+        base_images::check(stack, image, build).await?;
+        let target = platform.map(|platform| format!(" for {platform}, the platform of the nodes"));
+        out::note(&format!("building image {image}{}", target.unwrap_or_default()));
+
+        let local =
+            docker_build::run(image, &build_name(&stack.name, image), build, platform).await?;
+        let tag = local.tag.clone();
+        self.local_images.push(local);
+
+        // Another project may have taken the tag of a base image while the build was starting.
+        base_images::check(stack, image, build).await?;
+        Ok(tag)
+    }
+
     /// Pushes a built image. Returns whether its name is exposed.
-    async fn push(&mut self, image: &str, revision: &str, nodes: &Nodes) -> Result<bool> {
+    async fn push(&mut self, made: &Made<'_>, nodes: &Nodes) -> Result<bool> {
+        let Made { image, tag, revision, checkout, builder } = made;
         let project = self.built.project();
         let origin = match (self.built.is_staged(), self.is_push) {
-            (true, false) => Origin::Build { project, revision },
+            (true, false) => Origin::Build { project, builder: *builder, checkout, revision },
             (true, true) => Origin::Explicit,
             (false, true) => Origin::Unknown,
             (false, false) => {
@@ -158,8 +186,7 @@ impl<'a> Images<'a> {
             }
         };
 
-        let tag = build_name(project, image);
-        let pushed = push::from_engine(self.client, (&tag, image), nodes, None, origin).await?;
+        let pushed = push::from_engine(self.client, (tag, image), nodes, None, origin).await?;
         if !self.is_push {
             self.built.insert(pushed.reference);
         }
@@ -169,6 +196,9 @@ impl<'a> Images<'a> {
     /// Returns the result of the command. If that has failed, it first removes the images that the
     /// cluster has not accepted, and points their local tags back.
     pub(super) async fn finish<T>(self, result: Result<T>) -> Result<T> {
+        for image in self.local_images {
+            image.release().await;
+        }
         if result.is_ok() {
             return result;
         }
@@ -186,6 +216,26 @@ impl<'a> Images<'a> {
             }
         }
         result
+    }
+}
+
+/// An image that has just been built, and what the cluster records about it.
+struct Made<'a> {
+    image: &'a str,
+    /// The tag that only this build has in the local engine.
+    tag: String,
+    revision: String,
+    checkout: String,
+    builder: Builder,
+}
+
+fn builder_of(stack: &Stack, is_published: bool) -> Builder {
+    if stack.is_named_by_directory {
+        Builder::Directory
+    } else if is_published {
+        Builder::Publisher
+    } else {
+        Builder::Named
     }
 }
 
@@ -210,40 +260,45 @@ fn warn_of_withheld_tag(image: &str, tag: &str) {
     ));
 }
 
-/// Returns the platform of most nodes if no node could run what the local engine builds by default.
-async fn foreign_platform(nodes: &Nodes) -> Option<&Platform> {
-    if std::env::var_os("DOCKER_DEFAULT_PLATFORM").is_some_and(|value| !value.is_empty()) {
-        return None;
-    }
-    let mut version = Command::new("docker");
-    version.args(["version", "--format={{.Server.Os}}/{{.Server.Arch}}"]);
-    let printed = push::blocking(move || version.output().map_err(push::no_docker));
-    let printed = printed.await.ok()?.stdout;
-    let local = Platform::parse(String::from_utf8_lossy(&printed).trim()).ok()?;
-    if nodes.count(&local) == 0 { nodes.most_common() } else { None }
-}
-
-/// Prints the images that would be built, and turns off registry lookups for them.
+/// Prints the images that would be built, turns off registry lookups for them, and gives their
+/// services the platform of the build.
 pub(super) async fn preview(
     client: Option<&Client>,
     stack: &mut Stack,
-    builds: Builds,
+    builds: Builds<'_>,
 ) -> Result<()> {
     let due = match images_to_build(client, stack, builds).await {
         // Continue without the cluster. The deployment plan reports the failure later.
         Err(CliError::Call { .. }) => images_to_build(None, stack, builds).await?,
         due => due?,
     };
-    let images: BTreeSet<_> = due.iter().map(|(s, _)| s.image.clone()).collect();
-    for image in &images {
+    let platforms = match client {
+        Some(client) if !due.is_empty() => BuildPlatforms::fetch(client, builds.home).await.ok(),
+        _ => None,
+    };
+
+    let mut images = BTreeMap::new();
+    for (Service { image, .. }, build) in due {
         if let Some(client) = client {
             push::require_permission(client, image).await?;
         }
-        out::note(&format!("would build and push image {image}"));
+        let of_nodes = platforms.as_ref().and_then(|known| known.of_nodes(stack, image, build));
+        let platform = of_nodes.or_else(|| build_platforms::of_user(build));
+        let target = platform.as_ref().map(|platform| format!(" for {platform}"));
+        out::note(&format!("would build and push image {image}{}", target.unwrap_or_default()));
+        images.insert(image.clone(), platform);
     }
+
     for service in &mut stack.services {
-        if images.contains(&service.image) {
-            service.pull = Some(Pull::Never);
+        let Some(platform) = images.get(&service.image) else { continue };
+        service.pull = Some(Pull::Never);
+
+        if let Some(platform) = platform {
+            let placement =
+                service.spec.task.get_or_insert_default().placement.get_or_insert_default();
+            if placement.platforms.is_empty() {
+                placement.platforms.push(platform.into());
+            }
         }
     }
     Ok(())
@@ -253,7 +308,7 @@ pub(super) async fn preview(
 async fn images_to_build<'a>(
     client: Option<&Client>,
     stack: &'a Stack,
-    builds: Builds,
+    builds: Builds<'_>,
 ) -> Result<Vec<(&'a Service, &'a Build)>> {
     let when = builds.when;
     let mut to_build = Vec::new();
@@ -294,7 +349,7 @@ async fn is_available(
     client: &Client,
     stack: &Stack,
     service: &Service,
-    builds: Builds,
+    builds: Builds<'_>,
 ) -> Result<bool> {
     if let Some(stored) = pin::stored(client, &stack.name, &service.image).await? {
         let Some(Suspicion { running, .. }) = Suspicion::of(client, &stack.name, &stored).await?
@@ -326,39 +381,4 @@ async fn is_available(
         return Ok(found.is_ok_and(|reference| !reference.is_empty()));
     }
     Ok(pin::is_in_registry(client, &service.image, with_login).await)
-}
-
-async fn docker_build(
-    image: &str,
-    tag: &str,
-    build: &Build,
-    platform: Option<&Platform>,
-) -> Result<()> {
-    let mut command = Command::new("docker");
-    command.arg("build").arg(format!("--tag={tag}"));
-    command.args(platform.map(|platform| format!("--platform={platform}")));
-    command.args(&build.flags).args(["--", &build.context]);
-    command.envs(build.env.iter().cloned());
-    command.stdin(Stdio::piped()).stdout(std::io::stderr());
-
-    let mut child = command.spawn().map_err(push::no_docker)?;
-    if let Some((mut stdin, input)) = child.stdin.take().zip(build.input.as_ref()) {
-        // Ignore write errors. If `docker build` exits early, its exit status reports the failure.
-        let _unread = stdin.write_all(input.as_bytes());
-    }
-
-    let status = push::blocking(move || child.wait().map_err(push::no_docker)).await?;
-    if status.success() {
-        return Ok(());
-    }
-
-    let hint = match platform {
-        Some(platform) => {
-            format!("\nhint: to run the steps of a build for {platform}, this machine needs QEMU")
-        }
-        None => String::new(),
-    };
-    Err(CliError::Failed(format!(
-        "cannot build image {image}: docker build ended with {status}; nothing was deployed{hint}"
-    )))
 }

@@ -84,7 +84,8 @@ pub(super) async fn run(
         build.flags.extend(args.flags());
     }
 
-    let builds = Builds::new(true, false, false);
+    let mut builds = Builds::new(true, false, false);
+    builds.is_published = args.push;
     if dry_run {
         return Box::pin(build::preview(Some(client), &mut stack, builds)).await;
     }
@@ -100,25 +101,36 @@ pub(super) async fn run(
             images.build(&stack, builds).await?;
             lease.acquire().await?;
             images.built.accept(client).await?;
-            Ok(images.untagged.clone())
+            Ok(images.moved_tags.clone())
         })
         .await;
         images.finish(result).await
     });
-    let untagged = Box::pin(lease.hold(built)).await?;
+    let tags = Box::pin(lease.hold(built)).await?;
 
     let is_pushed = |service: &&compose::Service| {
         args.push && service.build.as_ref().is_some_and(|build| build.has_image)
     };
     let images = stack.services.iter().filter(is_pushed).map(|service| &service.image);
-    // Docker pushes whatever has the tag, which would be an older image.
-    if let Some(image) = images.clone().find(|image| untagged.contains(image)) {
-        return Err(CliError::Failed(format!(
-            "cannot push image {image} to its registry: the new image does not have that tag; no \
-             image was pushed to a registry\nhint: use an image name that no other stack uses"
-        )));
+    // Docker pushes whatever has the tag, which could be an older image or that of another build.
+    let mut due = Vec::new();
+    for image in images {
+        due.push(tags.iter().find(|tag| tag.name == *image).ok_or_else(|| lacks_tag(image))?);
     }
-    images.map(String::as_str).try_for_each(docker_push)
+    for tag in due {
+        if !tag.is_current().await {
+            return Err(lacks_tag(&tag.name));
+        }
+        docker_push(&tag.name)?;
+    }
+    Ok(())
+}
+
+fn lacks_tag(image: &str) -> CliError {
+    CliError::Failed(format!(
+        "cannot push image {image} to its registry: the new image does not have that tag\nhint: \
+         use an image name that no other stack uses, and that nothing else builds at the same time"
+    ))
 }
 
 fn docker_push(image: &str) -> Result<()> {

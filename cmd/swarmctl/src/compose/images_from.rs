@@ -1,4 +1,4 @@
-//! `compose up --images-from`: takes the images that another project has built.
+//! `--images-from`: takes the images that another project has built.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::service::update::image_of;
 type Originals = BTreeMap<String, String>;
 
 /// Stages the images for the project, as if it had built them.
-pub(super) async fn stage(
+pub(crate) async fn stage(
     client: &Client,
     stack: &Stack,
     source: &str,
@@ -36,6 +36,7 @@ pub(super) async fn stage(
             name,
             source_project: source.to_owned(),
             source_reference,
+            checkout: deploy::release::checkout_of_choice(&stack.dir),
         };
         built.insert(call(&attempt, client.image_store().copy_build(request)).await?.reference);
     }
@@ -43,7 +44,7 @@ pub(super) async fn stage(
 }
 
 /// Prints the images that would be taken, and turns off registry lookups for them.
-pub(super) async fn preview(client: &Client, stack: &mut Stack, source: &str) -> Result<()> {
+pub(crate) async fn preview(client: &Client, stack: &mut Stack, source: &str) -> Result<()> {
     let originals = find_all(client, stack, source).await?;
     for (name, reference) in &originals {
         out::note(&format!("would take image {name} from project {source}: {reference}"));
@@ -81,12 +82,17 @@ async fn find_all(client: &Client, stack: &Stack, source: &str) -> Result<Origin
         }
     }
 
-    let mut built = stack.services.iter().filter(|service| service.build.is_some());
+    let mut built = stack.services.iter().filter(|service| is_built(stack, service));
     match built.find(|service| !originals.contains_key(&short_name(&service.image))) {
         Some(missing) => refuse(&format!("for service {}", missing.name)),
         None if originals.is_empty() => refuse("that these services use"),
         None => Ok(originals),
     }
+}
+
+/// `stack deploy` reads no build section, but knows the images that have one.
+fn is_built(stack: &Stack, service: &Service) -> bool {
+    service.build.is_some() || stack.built_images.contains(&service.image)
 }
 
 /// Returns the source's own build for a service, or else the stored image that it runs.
@@ -103,7 +109,7 @@ async fn find(
     // A built image may have another name there, through the project's name or a variable.
     let own_prefix = format!("{}-", stack.name.to_lowercase());
     let name = match (&service.build, running, service.image.strip_prefix(&own_prefix)) {
-        (Some(_), Some(running), _) => short_name(running),
+        (_, Some(running), _) if is_built(stack, service) => short_name(running),
         (Some(build), None, Some(end)) if !build.has_image => {
             format!("{}-{end}", source.to_lowercase())
         }

@@ -8,8 +8,11 @@ use crate::error::{CliError, Result};
 use crate::image::push;
 
 /// A tag that points to a new build.
+#[derive(Clone)]
 pub(super) struct MovedTag {
     pub(super) name: String,
+    /// The ID of the build.
+    id: Option<String>,
     /// The ID of the image that had the tag.
     previous: Option<String>,
 }
@@ -17,8 +20,9 @@ pub(super) struct MovedTag {
 /// Gives a built image the tag that Docker Compose would give it.
 pub(super) async fn move_to_build(image: &str, built_as: &str) -> Result<MovedTag> {
     let previous = id_of(image).await;
+    let id = id_of(built_as).await;
     match docker_image(&["tag", "--", built_as, image]).await {
-        Ok(_) => Ok(MovedTag { name: image.to_owned(), previous }),
+        Ok(_) => Ok(MovedTag { name: image.to_owned(), id, previous }),
         Err(why) => Err(CliError::Failed(format!("cannot tag image {image}: {why}"))),
     }
 }
@@ -52,13 +56,23 @@ impl<'a> BuildTag<'a> {
     }
 }
 
-async fn id_of(image: &str) -> Option<String> {
+/// Returns the ID of an image, if the local engine has it.
+pub(super) async fn id_of(image: &str) -> Option<String> {
     docker_image(&["inspect", "--format={{.Id}}", "--", image]).await.ok()
 }
 
 impl MovedTag {
+    /// Returns whether the tag still points to the build.
+    pub(super) async fn is_current(&self) -> bool {
+        id_of(&self.name).await == self.id
+    }
+
     /// Points the tag back, or removes it if the engine has no earlier image.
     pub(super) async fn undo(self) {
+        // Another build has taken the tag since.
+        if !self.is_current().await {
+            return;
+        }
         if let Some(id) = &self.previous
             && docker_image(&["tag", "--", id, &self.name]).await.is_ok()
         {
@@ -70,7 +84,7 @@ impl MovedTag {
 }
 
 /// Runs `docker image`, and returns its output.
-async fn docker_image(args: &[&str]) -> Result<String> {
+pub(super) async fn docker_image(args: &[&str]) -> Result<String> {
     let mut command = Command::new("docker");
     command.arg("image").args(args);
     let done = push::blocking(move || command.output().map_err(push::no_docker)).await?;

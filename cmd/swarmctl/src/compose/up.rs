@@ -1,5 +1,6 @@
 //! `compose up`.
 
+mod changed_files;
 mod unattended;
 
 use std::sync::Arc;
@@ -158,8 +159,10 @@ impl UpArgs {
         Err(CliError::Usage(why.to_owned()))
     }
 
-    fn builds(&self) -> Builds {
-        Builds::new(self.build, self.no_build, self.with_registry_auth)
+    fn builds<'a>(&self, take_over: Option<&'a TakeOver<'_>>) -> Builds<'a> {
+        let mut builds = Builds::new(self.build, self.no_build, self.with_registry_auth);
+        builds.home = take_over.map(TakeOver::node_id);
+        builds
     }
 
     fn wait(&self) -> WaitArgs {
@@ -260,7 +263,7 @@ impl Deploy<'_> {
         }
         match &args.images_from {
             Some(source) => Box::pin(images.take_from(&stack, source)).await?,
-            None => Box::pin(images.build(&stack, args.builds())).await?,
+            None => Box::pin(images.build(&stack, args.builds(take_over.as_ref()))).await?,
         }
         lease.acquire().await?;
 
@@ -271,6 +274,7 @@ impl Deploy<'_> {
             take_over.keep_images(&mut plan).await?;
         }
         if let Some(unattended) = &args.unattended {
+            Box::pin(unattended.check_plan(client, &plan)).await?;
             plan.require_release(unattended.rendered());
         }
         warn_of_orphans(&plan, args);
@@ -313,12 +317,17 @@ async fn preview(
         Some((client, source)) => {
             Box::pin(images_from::preview(client, &mut stack, source)).await?
         }
-        None => Box::pin(build::preview(connected, &mut stack, args.builds())).await?,
+        None => {
+            Box::pin(build::preview(connected, &mut stack, args.builds(take_over.as_ref()))).await?
+        }
     }
 
     let mut plan = Plan::preview(client.as_ref(), stack, args.options()).await?;
     if let Some(take_over) = &take_over {
         take_over.keep_images(&mut plan).await?;
+    }
+    if let Some((client, unattended)) = connected.zip(args.unattended.as_ref()) {
+        Box::pin(unattended.warn_of_hold(client, &plan)).await?;
     }
     warn_of_orphans(&plan, args);
 

@@ -42,6 +42,14 @@ impl Platform {
     }
 }
 
+impl From<&Platform> for api::Platform {
+    /// Nodes report 32-bit ARM with its variant, so a service cannot require it.
+    fn from(platform: &Platform) -> Self {
+        let architecture = Some(platform.architecture.clone()).filter(|name| name != "arm");
+        Self { os: platform.os.clone(), architecture: architecture.unwrap_or_default() }
+    }
+}
+
 impl From<&types::node::Platform> for Platform {
     fn from(platform: &types::node::Platform) -> Self {
         Self::new(&platform.os, &platform.architecture)
@@ -91,7 +99,7 @@ impl Nodes {
     }
 
     /// The platform that most nodes have.
-    pub(crate) fn most_common(&self) -> Option<&Platform> {
+    fn most_common(&self) -> Option<&Platform> {
         let all = self.platforms.iter();
         all.max_by_key(|it| (self.count(it), std::cmp::Reverse(&it.architecture)))
     }

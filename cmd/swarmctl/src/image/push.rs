@@ -4,17 +4,17 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
-use image_archive::{Archive, Hasher, Image};
+use image_archive::{Archive, ArchiveError, Hasher, Image, Salvage};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
-use types::image::{Blob, Manifest, short_name};
+use types::image::{Blob, Builder, Manifest, short_name};
 use types::level::PROJECT_BUILDS;
 use wire::swarm::v1::{BlobChunk, CommitImageAsRequest, CommitImageResponse, ImageManifest};
 
@@ -40,8 +40,8 @@ pub(crate) enum Origin<'a> {
     Unknown,
     /// The user pushes the image for all projects.
     Explicit,
-    /// A project has built it from a git revision.
-    Build { project: &'a str, revision: &'a str },
+    /// A project has built it in a checkout, from a git revision.
+    Build { project: &'a str, builder: Builder, checkout: &'a str, revision: &'a str },
 }
 
 /// Flags of `image push`.
@@ -82,7 +82,8 @@ pub(super) async fn run(client: &Client, args: &PushArgs) -> Result<()> {
     };
     let source = path.display().to_string();
     let file = open(path).map_err(|why| unusable(&source, why))?;
-    let (mut archive, manifests) = read(file, &source, &args.images, Choice { nodes, platform })?;
+    let choice = Choice { nodes, platform };
+    let (mut archive, manifests) = read(file, &source, &args.images, choice, Archive::verify)?;
     for manifest in &manifests {
         let pushed = push_and_warn(client, &mut archive, manifest, nodes, origin).await?;
         report(&manifest.name, &pushed)?;
@@ -120,8 +121,8 @@ pub(crate) async fn from_engine(
     let verified = blocking(move || {
         let nodes = &owned.0;
         let platform = owned.1.as_ref();
-        let file = save(&tag, &source)?;
-        read(file, &source, &[tag], Choice { nodes, platform })
+        let file = export(&tag, &source)?;
+        read(file, &source, &[tag], Choice { nodes, platform }, Archive::verify_present)
     });
     let (mut archive, mut manifests) = verified.await?;
     manifests[0].name = short_name(image);
@@ -148,6 +149,30 @@ pub(crate) async fn require_permission(client: &Client, image: &str) -> Result<(
         Err(error) if error.is_forbidden() => Err(error),
         _ => Ok(()),
     }
+}
+
+/// Returns an archive with all blobs that the engine has of an image.
+fn export(tag: &str, source: &str) -> Result<File> {
+    let saved = save(tag, source)?;
+    let Some(salvage) = Salvage::of(&saved).map_err(|why| unusable(source, why))? else {
+        return Ok(saved);
+    };
+
+    let write = || -> io::Result<File> {
+        let mut input = spool()?;
+        input.write_all(&salvage.archive)?;
+        input.rewind().map(|()| input)
+    };
+    let input = write().map_err(|why| unusable(source, why))?;
+    let loaded = Command::new("docker").args(["image", "load"]).stdin(input).output();
+    let loaded = loaded.map_err(no_docker)?;
+    if !loaded.status.success() {
+        return Err(unusable(source, String::from_utf8_lossy(&loaded.stderr).trim()));
+    }
+
+    let salvaged = save(&salvage.name, source);
+    let _gone = Command::new("docker").args(["image", "rm", "--", &salvage.name]).output();
+    salvaged
 }
 
 /// Writes an image of the engine to a temporary archive.
@@ -223,13 +248,14 @@ fn read(
     source: &str,
     names: &[String],
     choice: Choice<'_>,
+    verify: fn(&mut Archive<File>, &Image, &str) -> Result<Manifest, ArchiveError>,
 ) -> Result<(Archive<File>, Vec<Manifest>)> {
     let mut archive = Archive::open(file).map_err(|why| unusable(source, why))?;
     let images = archive.images().map_err(|why| unusable(source, why))?;
     let mut manifests = Vec::new();
     for name in names_to_push(&images, names).map_err(|why| unusable(source, why))? {
         let image = select_image(&mut archive, &images, name, choice);
-        let manifest = archive.verify(image.map_err(|why| unusable(source, why))?, name);
+        let manifest = verify(&mut archive, image.map_err(|why| unusable(source, why))?, name);
         manifests.push(manifest.map_err(|why| unusable(source, why))?);
     }
     Ok((archive, manifests))
@@ -348,6 +374,7 @@ async fn try_push(
         answer => answer?.read::<Vec<_>>().map_err(|why| CliError::Failed(why.to_string()))?,
     };
 
+    archive.require_blobs(&missing).map_err(|why| unusable(name, why))?;
     for blob in &missing {
         if *blob != manifest.config {
             let id = super::short_id(&blob.digest.hex());
@@ -364,15 +391,20 @@ async fn try_push(
         }
     }
 
-    let request = |project: &str, revision: &str| CommitImageAsRequest {
-        manifest: Some(manifest.into()),
-        project: project.to_owned(),
-        revision: revision.to_owned(),
-    };
+    let for_all = CommitImageAsRequest { manifest: Some(manifest.into()), ..Default::default() };
     let committed = match origin {
         Origin::Unknown => store.commit(ImageManifest::from(manifest)).await,
-        Origin::Explicit => store.commit_as(request("", "")).await,
-        Origin::Build { project, revision } => store.commit_as(request(project, revision)).await,
+        Origin::Explicit => store.commit_as(for_all).await,
+        Origin::Build { project, builder, checkout, revision } => {
+            let request = CommitImageAsRequest {
+                project: project.to_owned(),
+                builder: builder.name().to_owned(),
+                checkout: checkout.to_owned(),
+                revision: revision.to_owned(),
+                ..for_all
+            };
+            store.commit_as(request).await
+        }
     }
     .map_err(|status| CliError::call(&what, &map_transport_error(status)))?;
 

@@ -4,7 +4,6 @@ use clap::{Arg, Args};
 use manager_client::pin::{self, Pinned, Wanted};
 use wire::api::ServiceSpec;
 use wire::api::task_spec::Runtime;
-use wire::swarm::v1::ImageOrigin;
 
 use super::change::{self, Update};
 use super::create::ids;
@@ -109,16 +108,11 @@ async fn pin_image(client: &Client, args: &UpdateArgs, image: &str) -> Result<Pi
     let never_pulls = args.spec.run.never_pulls(labels);
 
     let wanted = Wanted::by(&spec, image, image_of(service.spec.as_ref()));
-    if !never_pulls {
-        return pin::image(client, wanted, &args.spec).await;
+    if never_pulls {
+        pin::built_image(client, wanted).await
+    } else {
+        pin::image(client, wanted, &args.spec).await
     }
-
-    // Under the plain name, a node has the build of whichever project came last.
-    let stored = pin::stored(client, wanted.project, image).await?;
-    Ok(match stored.filter(|stored| stored.origin == ImageOrigin::Own) {
-        Some(own) => own.choose(wanted),
-        None => Pinned::as_named(image),
-    })
 }
 
 /// Builds the update from the service's current spec.

@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use compose::{Dialect, Host, Project, Pull, Stack};
+use deploy::builds::Built;
 use deploy::release::with_lease;
 use deploy::{Plan, Report};
 
 use crate::client::Client;
-use crate::compose::report;
+use crate::compose::{images_from, report};
 use crate::error::Result;
 use crate::member_sets::{MemberArgs, Scope};
 use crate::out;
@@ -37,6 +38,9 @@ pub(crate) struct DeployArgs {
     #[arg(long, value_name = "WHEN", value_parser = ["always", "changed", "never"])]
     #[arg(default_value = "always")]
     resolve_image: String,
+    /// Deploy the images that another project has built
+    #[arg(long, value_name = "PROJECT", value_parser = super::name)]
+    images_from: Option<String>,
     /// Check the stack, show the commands that would create it, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -61,7 +65,7 @@ impl DeployArgs {
     /// # Errors
     /// Fails if a file is invalid, or the cluster would reject an object.
     pub(crate) async fn preview(&self, client: Result<Client>) -> Result<()> {
-        let stack = read(client.as_ref().ok(), self).await?;
+        let mut stack = read(client.as_ref().ok(), self).await?;
         let switches = [
             (self.with_registry_auth, "--with-registry-auth"),
             (self.pull() == Pull::Never, "--no-resolve-image"),
@@ -69,6 +73,10 @@ impl DeployArgs {
         let switches = switches.into_iter().filter(|(is_on, _)| *is_on);
         let switches: Vec<_> = switches.map(|(_, flag)| flag.to_owned()).collect();
         let commands = stack.commands(&switches);
+        if let Some((client, source)) = client.as_ref().ok().zip(self.images_from.as_deref()) {
+            Box::pin(images_from::preview(client, &mut stack, source)).await?;
+        }
+
         let options = deploy::Options { pull: Some(Pull::Never), ..self.options() };
         let plan = Plan::preview(client.as_ref(), stack, options).await?;
         plan.check_renames()?;
@@ -105,15 +113,27 @@ impl DeployArgs {
 pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
     let report = Report::begin(args.wait.quiet);
     let stack = read(Some(client), args).await?;
+    let mut taken = Built::default();
     let change = Box::pin(async {
-        let plan = Plan::prepare(client, stack, args.options()).await?;
+        if let Some(source) = &args.images_from {
+            taken = Built::begin(client, &args.stack).await?;
+            Box::pin(images_from::stage(client, &stack, source, &mut taken)).await?;
+        }
+
+        let plan = Plan::prepare_with(client, stack, args.options(), taken.clone()).await?;
         let subject = Box::pin(plan.subject(client)).await;
         let change = plan.apply(client, &args.wait);
         let given = args.members.give(client, Scope::Stack, &args.stack).await?;
         let result = Box::pin(report.follow(client, subject, &args.wait, change)).await;
         given.end(client, args.wait.detach, result).await
     });
-    Box::pin(with_lease(client, (&args.stack, args.wait.timeout), change)).await
+
+    let result = Box::pin(with_lease(client, (&args.stack, args.wait.timeout), change)).await;
+    if result.is_err() {
+        // The failure of the deploy matters more, and a staged image expires by itself.
+        let _expires = taken.withdraw(client).await;
+    }
+    result
 }
 
 /// Reads and validates the files before anything is created.

@@ -3,6 +3,7 @@
 //! No call deletes an image that a service runs or can roll back to. The images of kept releases
 //! are deleted only by name.
 
+mod builders;
 pub mod builds;
 pub mod content;
 pub mod meaning;
@@ -106,6 +107,17 @@ pub fn check_manifest(state: &State, manifest: &Manifest) -> Result<()> {
         return Ok(());
     };
     Err(ControlError::Argument(why))
+}
+
+/// Replaces each layer of size 0 with the stored layer that has its digest, if there is one. An
+/// engine with the containerd image store does not export a layer that it has only unpacked.
+pub fn complete_layers(state: &State, manifest: &mut Manifest) {
+    for layer in manifest.layers.iter_mut().filter(|layer| layer.size_bytes == 0) {
+        let mut stored = state.stored_images().iter().flat_map(|image| &image.manifest.layers);
+        if let Some(known) = stored.find(|known| known.digest == layer.digest) {
+            *layer = *known;
+        }
+    }
 }
 
 /// Records an image whose blobs are stored, and deletes those that it makes superfluous. The name

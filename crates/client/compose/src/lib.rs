@@ -9,6 +9,7 @@
 //! The *model* is a JSON tree with the structure of a compose file. The *path* of a value in it is
 //! a string such as `services.web.ports[0]`.
 
+mod build_inputs;
 mod compat;
 mod emptied;
 mod error;
@@ -23,6 +24,7 @@ mod spec;
 #[cfg(test)]
 mod tests;
 
+pub use build_inputs::BuildInputs;
 pub use emptied::Emptied;
 pub use error::{ComposeError, Problem};
 pub use host::{AGE_KEY_VARIABLE, Host, StoredVariable};

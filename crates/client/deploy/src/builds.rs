@@ -165,15 +165,7 @@ impl Plan {
             return Ok(Some(stored.choose(wanted)));
         }
 
-        // A dry run turns pulls off for what it would build, and must not borrow that instead.
         let users = || self.stack.services.iter().filter(|service| service.image == image);
-        if self.is_preview
-            && users().any(|service| service.pull == Some(compose::Pull::Never))
-            && pin::stored(client, project, image).await?.is_none()
-        {
-            return Ok(Some(Pinned::as_named(image)));
-        }
-
         if users().any(|service| service.build.is_some())
             && let Some(stored) = pin::stored(client, project, image).await?
             && let Some(Suspicion { other_project, running: Some(running) }) =
@@ -186,6 +178,13 @@ impl Plan {
                  that one with --images-from {other_project}"
             ));
             return Ok(Some(kept.pinned));
+        }
+
+        // A dry run turns pulls off for what it would build. The builds of other projects must then
+        // neither be borrowed nor stop it.
+        if self.is_preview && users().any(|service| service.pull == Some(compose::Pull::Never)) {
+            let stored = pin::stored(client, project, image).await?;
+            return Ok(Some(stored.map_or_else(|| Pinned::as_named(image), |s| s.choose(wanted))));
         }
         Ok(None)
     }

@@ -22,6 +22,7 @@ mod one_off;
 mod order;
 mod places;
 mod plan;
+pub mod platforms;
 mod preferred_addresses;
 mod preserve;
 pub mod pulls;

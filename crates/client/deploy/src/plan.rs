@@ -27,6 +27,7 @@ use crate::builds::Built;
 use crate::files::{self, File};
 use crate::image_volumes::Unnamed;
 use crate::preserve::{Kept, is_up_to_date, keep, names_same_image, refreshes_login};
+use crate::release::source_of;
 use crate::volumes::{Volumes, feature_level};
 use crate::{check, conflicts, host_paths, remove, replication};
 
@@ -93,6 +94,8 @@ pub struct Plan {
     pub(crate) images: Vec<Pinned>,
     /// The writable sources whose files are copied into new volumes.
     pub(crate) copied_sources: Vec<compose::Seed>,
+    /// The writable sources whose volumes keep other files than the project has.
+    pub(crate) unsent_sources: Vec<compose::Seed>,
     /// The copies of host paths that nodes have, and that the cluster does not know yet.
     pub(crate) host_paths: Vec<host_paths::Record>,
     /// For a Git source: the digest of the rendered project.
@@ -113,6 +116,7 @@ impl Plan {
             file_ids: FileIds::new(),
             host_paths: Vec::new(),
             copied_sources: Vec::new(),
+            unsent_sources: Vec::new(),
             first_nodes: BTreeMap::new(),
             pulled: BTreeSet::new(),
             is_preview: false,
@@ -177,6 +181,25 @@ impl Plan {
     /// The services of the stack that its files do not declare.
     pub fn orphans(&self) -> impl Iterator<Item = &String> {
         self.services.keys().filter(|name| !self.stack.declared.contains(*name))
+    }
+
+    /// Returns the writable sources whose edits this deploy does not send.
+    pub fn unsent_sources(&self) -> &[compose::Seed] {
+        &self.unsent_sources
+    }
+
+    /// Returns the image that each service gets, by the service's name.
+    ///
+    /// # Errors
+    /// If registry credentials cannot be read.
+    pub fn planned_images(&self) -> Result<BTreeMap<String, String>> {
+        let mut images = BTreeMap::new();
+        for (index, service) in self.stack.services.iter().enumerate() {
+            let spec = self.spec(index, self.services.get(&service.name), &self.file_ids)?;
+            let image = container(&spec).map(|container| container.image.clone());
+            images.insert(service.name.clone(), image.unwrap_or_default());
+        }
+        Ok(images)
     }
 
     /// Secrets and configs that services use and that the stack does not create.
@@ -290,6 +313,7 @@ impl Plan {
         if is_compose {
             self.keep_former_images(&volumes);
         }
+        Box::pin(self.refuse_unrunnable(client)).await?;
         check::with_cluster(client, self).await?;
         self.host_paths = Box::pin(host_paths::survey(client, self)).await?;
         Ok(())
@@ -301,6 +325,7 @@ impl Plan {
         let services = self.stack.services.iter();
         let wanted: Vec<_> = services.map(|service| self.lookup_of(service)).collect();
         let distinct: BTreeSet<_> = wanted.iter().copied().collect();
+        let source = &source_of(&self.stack.dir);
         let lookups = distinct.into_iter().map(|lookup| async move {
             let (image, before, resolves) = lookup;
             let args = SpecArgs {
@@ -309,7 +334,13 @@ impl Plan {
                 ..SpecArgs::default()
             };
             let has_build = self.stack.built_images.contains(image);
-            let wanted = Wanted { image, project: &self.stack.name, before, has_build };
+            let wanted = Wanted {
+                image,
+                project: &self.stack.name,
+                before,
+                has_build,
+                source: Some(source),
+            };
             let pinned = match Box::pin(self.pin_own_build(client, wanted)).await? {
                 Some(own) => Ok(own),
                 None => pin::image(client, wanted, &args).await,

@@ -26,7 +26,8 @@ use wire::swarm::v1::{
 pub use self::follow::follow;
 pub use self::lease::{Lease, with_lease};
 pub use self::lines::Line;
-pub use self::revision::of as revision_of;
+pub(crate) use self::revision::source_of;
+pub use self::revision::{checkout_of, checkout_of_choice, of as revision_of};
 use crate::apply::needs_login;
 use crate::plan::{Action, Plan, container};
 use crate::preserve::normalized;

@@ -162,6 +162,7 @@ impl Plan {
                     summary.data.push(format!("{shown} (in {path} on {node})"));
                 }
                 self.bind_in_place(name, &path)?;
+                self.unsent_sources.push(seed);
                 continue;
             }
             let deployed = self.deployed_content(name);
@@ -182,6 +183,9 @@ impl Plan {
                     None => {}
                 }
                 self.keep_content(name, &content)?;
+                if !matches!(change, Change::None) {
+                    self.unsent_sources.push(seed);
+                }
                 continue;
             }
             let content = Box::pin(self.new_content(client, &seed)).await?;
@@ -299,7 +303,8 @@ impl Plan {
     /// Compares a source with what was last sent to its volume.
     async fn change(&self, client: &Client, seed: &Seed, content: &Content) -> Result<Change> {
         let bytes = match seed.size() {
-            Ok(SeedSize::Empty(_)) => return Ok(Change::None),
+            Ok(SeedSize::Empty(_)) if content.secrets.is_empty() => return Ok(Change::None),
+            Ok(SeedSize::Empty(_)) => return Ok(Change::Emptied),
             Ok(SeedSize::Bytes(bytes)) => bytes,
             Err(_) => return Ok(Change::Unknown),
         };
@@ -364,6 +369,8 @@ async fn has_value(client: &Client, name: &str, data: &[u8]) -> Result<Option<bo
 /// How a source differs from what was last sent to its volume.
 enum Change {
     None,
+    /// The project no longer has any of the files, as in a checkout without the data.
+    Emptied,
     Edited,
     Unknown,
 }
@@ -374,7 +381,7 @@ impl Change {
         let shown = &seed.shown;
         let place = format!("kept in volume {}, on node {node}", seed.volume);
         let what = match self {
-            Self::None => return None,
+            Self::None | Self::Emptied => return None,
             Self::Edited => format!(
                 "{shown} has changed, but the change is not deployed, because its data is {place}"
             ),

@@ -264,6 +264,11 @@ impl<'a> TakeOver<'a> {
         Ok(())
     }
 
+    /// Returns the ID of the node on which Docker Compose runs the project.
+    pub fn node_id(&self) -> &str {
+        &self.node.id
+    }
+
     /// Lists what the take-over would do, for a dry run.
     pub fn diff(&self) -> Vec<String> {
         let node = &self.node.name;

@@ -8,7 +8,8 @@ use rpc::Refusal;
 use types::naming::STACK_LABEL;
 use wire::api::{Platform, ServiceSpec};
 use wire::swarm::v1::{
-    FindImageRequest, FindImageResponse, ImageOrigin, ResolveImageRequest, ResolveImageResponse,
+    DeploySource, FindImageRequest, FindImageResponse, ImageOrigin, ResolveImageRequest,
+    ResolveImageResponse,
 };
 
 use crate::client::{Client, call};
@@ -63,7 +64,7 @@ impl Pinned {
 }
 
 /// An image as a service names it.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct Wanted<'a> {
     /// The name, usually with a tag.
     pub image: &'a str,
@@ -73,27 +74,30 @@ pub struct Wanted<'a> {
     pub before: &'a str,
     /// Whether the project's file says how to build the image.
     pub has_build: bool,
+    /// The files from which the command runs, if it has any.
+    pub source: Option<&'a DeploySource>,
 }
 
 impl<'a> Wanted<'a> {
     /// Returns the request for a service that is to get another image.
     pub fn by(spec: &'a ServiceSpec, image: &'a str, before: &'a str) -> Self {
         let project = spec.annotations.as_ref().and_then(|known| known.labels.get(STACK_LABEL));
-        Self { image, project: project.map_or("", String::as_str), before, has_build: false }
+        Self { image, project: project.map_or("", String::as_str), before, ..Self::default() }
     }
 }
 
 /// Resolves an image's tag, unless the flags disable that.
 ///
 /// # Errors
-/// Fails if this node is not a manager or the tag does not exist.
+/// Fails if this node is not a manager, the tag does not exist, or it does not mean the build that
+/// the user may expect.
 pub async fn image(client: &Client, wanted: Wanted<'_>, args: &SpecArgs) -> Result<Pinned> {
     let Wanted { image, before, .. } = wanted;
 
     // Look in the cluster's store even with --no-resolve-image, because nodes cannot fetch a stored
     // image by tag.
-    let found = find(client, wanted).await?;
-    if found.origin() == ImageOrigin::Foreign {
+    let found = find_for_deploy(client, wanted).await?;
+    if found.origin() == ImageOrigin::Foreign && found.followed_project.is_empty() {
         if !look_up(client, image, args).await.is_ok_and(|pulled| !pulled.image.is_empty()) {
             return borrow(wanted, found);
         }
@@ -130,14 +134,27 @@ pub async fn image(client: &Client, wanted: Wanted<'_>, args: &SpecArgs) -> Resu
     }
 }
 
-/// Takes another project's build for a name that has no other image, as after `compose build` and
-/// `stack deploy` with different names.
+/// Returns the image for a service that never pulls. Under the plain name, a node has the build of
+/// whichever project came last.
+///
+/// # Errors
+/// Fails if the request fails, or the name does not mean the build that the user may expect.
+pub async fn built_image(client: &Client, wanted: Wanted<'_>) -> Result<Pinned> {
+    let stored = Stored::of(find_for_deploy(client, wanted).await?);
+    Ok(match stored {
+        Some(built) if built.origin == ImageOrigin::Own || !built.followed_project.is_empty() => {
+            built.choose(wanted)
+        }
+        _ => Pinned::as_named(wanted.image),
+    })
+}
+
+/// Takes the build of a deployed project for a name that has no other image.
 fn borrow(wanted: Wanted<'_>, found: FindImageResponse) -> Result<Pinned> {
     let Wanted { image, project, .. } = wanted;
     let builders = found.newer_in.join(", ");
     let hint = format!(
-        "hint: build the image in project {project}, or choose a project with --images-from of \
-         compose up"
+        "hint: build the image in project {project}, or choose a project with --images-from"
     );
 
     let Some(stored) = Stored::of(found) else {
@@ -166,6 +183,8 @@ pub struct Stored {
     pub released_by: Vec<String>,
     /// The other projects that have newer builds of the name.
     newer_in: Vec<String>,
+    /// The undeployed project that has built it, if it is not the project's own.
+    followed_project: String,
 }
 
 impl Stored {
@@ -185,15 +204,21 @@ impl Stored {
             origin,
             released_by: found.released_by,
             newer_in: found.newer_in,
+            followed_project: found.followed_project,
         })
     }
 
     /// Returns the image for a spec, and tells the user what it is and what it is not.
-    pub fn choose(self, wanted: Wanted<'_>) -> Pinned {
+    pub fn choose(mut self, wanted: Wanted<'_>) -> Pinned {
         let Wanted { image, project, before, .. } = wanted;
         if self.pinned.image != before {
-            out::note(&format!("using image {image} from the cluster's store"));
+            out::note(&match self.followed_project.as_str() {
+                "" => format!("using image {image} from the cluster's store"),
+                builder => format!("using the image {image} that project {builder} has built"),
+            });
         }
+
+        self.newer_in.retain(|builder| *builder != self.followed_project);
         if !self.newer_in.is_empty() {
             let builders = self.newer_in.join(", ");
             out::note(&format!(
@@ -205,20 +230,30 @@ impl Stored {
 }
 
 /// The stored image that a name means in a project, if there is one. That is never the build of
-/// another project. Without a project, it is the newest build or push.
+/// another project under a name that is new to this one. Without a project, it is the newest build
+/// or push.
 ///
 /// # Errors
 /// Fails if the request fails.
 pub async fn stored(client: &Client, project: &str, image: &str) -> Result<Option<Stored>> {
-    let wanted = Wanted { image, project, before: "", has_build: false };
+    let wanted = Wanted { image, project, ..Wanted::default() };
     let stored = Stored::of(find(client, wanted).await?);
     Ok(stored.filter(|stored| stored.origin != ImageOrigin::Foreign))
 }
 
+async fn find_for_deploy(client: &Client, wanted: Wanted<'_>) -> Result<FindImageResponse> {
+    let found = find(client, wanted).await?;
+    if found.refusal.is_empty() { Ok(found) } else { Err(CliError::Failed(found.refusal)) }
+}
+
 async fn find(client: &Client, wanted: Wanted<'_>) -> Result<FindImageResponse> {
-    let Wanted { image, project, has_build, .. } = wanted;
-    let request =
-        FindImageRequest { name: image.to_owned(), project: project.to_owned(), has_build };
+    let Wanted { image, project, has_build, source, .. } = wanted;
+    let request = FindImageRequest {
+        name: image.to_owned(),
+        project: project.to_owned(),
+        has_build,
+        source: Some(source.cloned().unwrap_or_default()),
+    };
     match call(&format!("look up image {image}"), client.image_store().find(request)).await {
         Err(error) if error.is_unimplemented() || error.is(Refusal::NoManager) => {
             Ok(FindImageResponse::default())

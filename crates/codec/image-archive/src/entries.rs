@@ -66,6 +66,10 @@ impl Entries {
         self.0.contains_key(path)
     }
 
+    pub(crate) fn paths(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
     /// Resolves a path from a manifest to a file, following links.
     pub(crate) fn find(&self, name: &str) -> Result<Span, ArchiveError> {
         let mut path = &normalized("", name)?;

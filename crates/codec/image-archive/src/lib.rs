@@ -8,6 +8,7 @@ mod documents;
 mod entries;
 pub mod load;
 mod read;
+mod salvage;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,7 @@ use std::io::{self, BufRead, Read, Write};
 
 pub use documents::Config;
 pub use read::{Archive, Image};
+pub use salvage::Salvage;
 use types::image::Sha256;
 
 /// The first bytes of gzip data.

@@ -77,11 +77,11 @@ pub fn parts(name: &str, manifest: &Manifest, config: &Config, present: usize) -
     parts
 }
 
-fn path(blob: Blob) -> String {
+pub(crate) fn path(blob: Blob) -> String {
     format!("blobs/sha256/{}", blob.digest.hex())
 }
 
-fn descriptor(media_type: &str, blob: Blob) -> Value {
+pub(crate) fn descriptor(media_type: &str, blob: Blob) -> Value {
     json!({"mediaType": media_type, "digest": blob.digest.to_string(), "size": blob.size_bytes})
 }
 

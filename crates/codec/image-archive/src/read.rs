@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Take};
 
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use types::image::{self, Blob, DOCUMENT_BYTES_MAX, LAYERS_MAX, Manifest, Sha256};
 use types::node::Platform;
 
@@ -61,7 +62,8 @@ impl<F: Read + Seek> Archive<F> {
                 config: saved.config,
                 layers: saved.layers.unwrap_or_default(),
             };
-            let saved: Vec<_> = saved.into_iter().flatten().map(image).collect();
+            let mut saved: Vec<_> = saved.into_iter().flatten().map(image).collect();
+            self.take_layers_from_index(&mut saved);
             let others = self.other_platforms(&saved);
             [saved, others].concat()
         } else if self.entries.contains("index.json") {
@@ -75,6 +77,31 @@ impl<F: Read + Seek> Archive<F> {
         } else {
             Ok(images)
         }
+    }
+
+    /// Corrects the archive of a [`crate::Salvage`], whose `manifest.json` describes only a piece.
+    fn take_layers_from_index(&mut self, saved: &mut [Image]) {
+        for whole in self.oci_images().unwrap_or_default() {
+            for image in saved.iter_mut().filter(|image| image.config == whole.config) {
+                if image.layers.len() < whole.layers.len() {
+                    image.layers.clone_from(&whole.layers);
+                }
+            }
+        }
+    }
+
+    /// Returns the manifest of the first image, if the archive has that but no configuration.
+    pub(crate) fn omitted_manifest(&mut self) -> Result<Option<Value>> {
+        let config = self.images()?.swap_remove(0).config;
+        let Some(digest) = digest_in(&config) else { return Ok(None) };
+        if self.entries.contains(&config) {
+            return Ok(None);
+        }
+
+        let paths = self.entries.paths();
+        let mut documents = paths.iter().filter_map(|path| self.json::<Value>(path).ok());
+        let digest = digest.to_string();
+        Ok(documents.find(|document| document["config"]["digest"] == digest))
     }
 
     /// Returns the images that only the index lists. With the containerd image store, `docker save`
@@ -105,7 +132,10 @@ impl<F: Read + Seek> Archive<F> {
     pub fn has_zstd_layers(&mut self, manifest: &Manifest) -> io::Result<bool> {
         for layer in &manifest.layers {
             let mut magic = [0; ZSTD_MAGIC.len()];
-            if self.content(*layer)?.read_exact(&mut magic).is_ok() && magic == ZSTD_MAGIC {
+            if self.has(*layer)
+                && self.content(*layer)?.read_exact(&mut magic).is_ok()
+                && magic == ZSTD_MAGIC
+            {
                 return Ok(true);
             }
         }
@@ -141,6 +171,20 @@ impl<F: Read + Seek> Archive<F> {
     /// # Errors
     /// Fails if a blob is missing or its digest does not match.
     pub fn verify(&mut self, image: &Image, name: &str) -> Result<Manifest> {
+        let manifest = self.verify_present(image, name)?;
+        for path in &image.layers {
+            self.entries.find(path)?;
+        }
+        Ok(manifest)
+    }
+
+    /// Like [`Self::verify`], but lists a missing layer with size 0 and the digest of its
+    /// uncompressed data. The containerd image store does not download a layer that it has unpacked
+    /// for another image, and then cannot export it.
+    ///
+    /// # Errors
+    /// Fails if the configuration is missing, or a digest does not match.
+    pub fn verify_present(&mut self, image: &Image, name: &str) -> Result<Manifest> {
         let Config { platform, diff_ids } = Config::parse(&self.document(&image.config)?)?;
         let count = image.layers.len();
         if count > LAYERS_MAX {
@@ -152,6 +196,11 @@ impl<F: Read + Seek> Archive<F> {
 
         let mut layers = Vec::new();
         for (path, diff_id) in image.layers.iter().zip(diff_ids) {
+            if self.entries.find(path).is_err() {
+                layers.push(Blob { digest: diff_id, size_bytes: 0 });
+                continue;
+            }
+
             let blob = self.blob(path)?;
             // Decompressing is slow, so do it only if the file's name has no digest. Otherwise
             // `blob` has already verified the file against that digest.
@@ -164,6 +213,26 @@ impl<F: Read + Seek> Archive<F> {
             layers.push(blob);
         }
         Ok(Manifest { name: name.to_owned(), platform, config: self.blob(&image.config)?, layers })
+    }
+
+    /// Checks that the archive has the blobs that the cluster lacks.
+    ///
+    /// # Errors
+    /// Names the first one that it does not have.
+    pub fn require_blobs(&self, blobs: &[Blob]) -> Result<()> {
+        match blobs.iter().find(|blob| !self.has(**blob)) {
+            Some(blob) => invalid(format!(
+                "the engine has not exported layer {:.12}, and the cluster does not store it\n\
+                 hint: the containerd image store omits a layer that it has only unpacked; remove \
+                 the images that share it from that engine, and pull or build again",
+                blob.digest.hex()
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn has(&self, blob: Blob) -> bool {
+        self.hashed.values().any(|known| *known == blob.digest)
     }
 
     /// The bytes of a blob of an image that was verified.

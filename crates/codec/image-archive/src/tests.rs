@@ -77,6 +77,61 @@ fn loadable(present: usize, keep: impl Fn(usize, usize) -> bool) -> Vec<u8> {
 }
 
 #[test]
+fn a_missing_layer_is_listed_only_on_request_and_cannot_be_sent() {
+    let bytes = loadable(2, |_, _| true);
+    assert!(read(&bytes).unwrap_err().to_string().contains("is missing"));
+
+    let mut archive = Archive::open(Cursor::new(bytes)).unwrap();
+    let image = archive.images().unwrap().remove(0);
+    let manifest = archive.verify_present(&image, "web").unwrap();
+
+    let absent = types::image::Blob { digest: Hasher::digest(LAYER), size_bytes: 0 };
+    assert_eq!(manifest.layers, [absent; 2]);
+    assert!(archive.require_blobs(&[manifest.config]).is_ok());
+    assert!(archive.require_blobs(&manifest.layers).is_err());
+}
+
+#[test]
+fn a_salvage_has_a_manifest_for_each_blob_and_its_export_lists_all_layers() {
+    assert!(crate::Salvage::of(Cursor::new(intact())).unwrap().is_none());
+
+    let path = |bytes: &[u8]| format!("blobs/sha256/{}", Hasher::digest(bytes).hex());
+    let listed = |bytes: &[u8]| json!({"digest": Hasher::digest(bytes).to_string()});
+    let manifest = json!({"config": listed(&config()), "layers": [listed(b"gzip"), listed(LAYER)]});
+    let manifest = manifest.to_string().into_bytes();
+    let saved = json!([{"Config": path(&config()), "Layers": null}]).to_string();
+    let omitted = tar(&[
+        (Regular, &path(&manifest), &manifest),
+        (Regular, "manifest.json", saved.as_bytes()),
+    ]);
+    let salvage = crate::Salvage::of(Cursor::new(omitted)).unwrap().unwrap();
+
+    // The engine exports what it has loaded, and the blobs that it has.
+    let mut exported = tar::Builder::new(Vec::new());
+    let mut count = 0;
+    for entry in tar::Archive::new(salvage.archive.as_slice()).entries().unwrap() {
+        let entry = entry.unwrap();
+        exported.append(&entry.header().clone(), entry).unwrap();
+        count += 1;
+    }
+    let mut exported = exported.get_ref().clone();
+    exported.extend(tar(&[
+        (Regular, &path(&config()), &config()),
+        (Regular, &path(LAYER), LAYER),
+        (Regular, "manifest.json", saved.as_bytes()),
+    ]));
+
+    let mut archive = Archive::open(Cursor::new(exported)).unwrap();
+    let images = archive.images().unwrap();
+    let layers = archive.verify_present(&images[0], "web").unwrap().layers;
+    assert_eq!((count, images.len()), (7, 1));
+    assert_eq!(
+        Vec::from_iter(layers.iter().map(|layer| layer.size_bytes)),
+        [0, LAYER.len() as u64]
+    );
+}
+
+#[test]
 fn all_formats_give_the_same_image() {
     let manifest = read(&intact()).unwrap();
     assert_eq!(manifest.name, "shop/web:1");

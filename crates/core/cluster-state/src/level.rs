@@ -8,6 +8,7 @@ use types::Task;
 use types::backup::Method;
 use types::claim::VolumePolicy;
 use types::data_path::{DataPath, TrafficEncryption};
+use types::image::ProjectBuild;
 use types::level::{
     NEWEST, OLDEST, PREVIOUS_KEYS, STORED_IMAGES, TYPED_EVICTIONS, TYPED_REASONS, VOLUME_CLAIMS,
 };
@@ -147,6 +148,12 @@ fn service_level(service: &types::Service) -> Option<u32> {
 /// Returns the level of the fields that an object has gained after its kind was introduced.
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
+        Object::StoredImage(image) if image.builds.values().any(ProjectBuild::has_origin) => {
+            Some(types::level::BUILD_ORIGINS)
+        }
+        Object::GitSource(source) if source.progress.has_hold(types::git::Hold::Unapplied) => {
+            Some(types::level::UNAPPLIED_COMMITS)
+        }
         _ if has_writers(object) => Some(types::level::WRITERS),
         Object::Cluster(cluster) if !cluster.mutes.is_empty() => Some(types::level::MUTES),
         Object::Cluster(cluster) if cluster.kept_logs != Default::default() => {

@@ -140,6 +140,12 @@ impl Progress {
         self.sync_request.max(self.dry_run_request)
     }
 
+    /// Returns whether an attempt is held for a cause, or a person has accepted it.
+    pub fn has_hold(&self, hold: Hold) -> bool {
+        let mut attempts = self.attempt.iter().chain(&self.dry_run).chain(self.previews.values());
+        attempts.any(|attempt| [attempt.state.hold(), attempt.accepted].contains(&Some(hold)))
+    }
+
     /// Forgets what has been tried, so that the newest commit is deployed again.
     pub fn forget_attempt(&mut self) {
         self.attempt = None;
@@ -213,12 +219,13 @@ pub enum AttemptState {
 
 impl AttemptState {
     /// All states.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Running,
         Self::Deploying,
         Self::Deployed,
         Self::Failed,
         Self::Held(Hold::Variables),
+        Self::Held(Hold::Unapplied),
         Self::Held(Hold::Losses),
         Self::Waiting,
     ];
@@ -254,18 +261,30 @@ impl AttemptState {
 pub enum Hold {
     /// It uses a variable that has no value and no default.
     Variables,
+    /// It changes files that a deploy does not apply, such as those that an image is built from.
+    Unapplied,
     /// It would leave data behind, remove a protection or a login, or downgrade an image.
     Losses,
 }
 
 impl Hold {
     /// All causes.
-    pub const ALL: [Self; 2] = [Self::Variables, Self::Losses];
+    pub const ALL: [Self; 3] = [Self::Variables, Self::Unapplied, Self::Losses];
+
+    /// Returns the cause that a cluster stores for this one at a feature level.
+    #[must_use]
+    pub fn at_level(self, level: u32) -> Self {
+        match self {
+            Self::Unapplied if level < crate::level::UNAPPLIED_COMMITS => Self::Variables,
+            hold => hold,
+        }
+    }
 
     /// Returns the name in records and messages.
     pub fn name(self) -> &'static str {
         match self {
             Self::Variables => "variables",
+            Self::Unapplied => "unapplied",
             Self::Losses => "losses",
         }
     }

@@ -136,18 +136,87 @@ pub enum ImageKind {
     Copy,
 }
 
+/// What was known about a project when it built an image.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Builder {
+    /// Nothing: the client or the feature level was too old.
+    #[default]
+    Unknown,
+    /// It was named only by its directory.
+    Directory,
+    /// The user has named it.
+    Named,
+    /// The user has named it, and the image also goes to its registry.
+    Publisher,
+    /// It had been deployed.
+    Environment,
+}
+
+impl Builder {
+    /// All kinds.
+    pub const ALL: [Self; 5] =
+        [Self::Unknown, Self::Directory, Self::Named, Self::Publisher, Self::Environment];
+
+    /// Returns the name in records and messages.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Unknown => "",
+            Self::Directory => "directory",
+            Self::Named => "named",
+            Self::Publisher => "publisher",
+            Self::Environment => "environment",
+        }
+    }
+
+    /// Returns the kind with a name.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|builder| builder.name() == name)
+    }
+}
+
+/// A build that has lost its project's tag. Its pipeline may still be about to deploy.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReplacedBuild {
+    /// The reference of its image, which may be deleted.
+    pub reference: String,
+    /// As in [`ProjectBuild`].
+    pub revision: String,
+    /// As in [`ProjectBuild`].
+    pub checkout: String,
+    /// When it got the tag.
+    pub tagged_at: Timestamp,
+}
+
 /// What an image is to a project that has built it, or has chosen it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProjectBuild {
     /// The git revision of its sources; empty if that is unknown.
     pub revision: String,
-    /// Since when the project's tag points to the image, if it does.
+    /// Identifies the machine and the directory of the project; empty if they are unknown.
+    pub checkout: String,
+    /// What was known about the project.
+    pub builder: Builder,
+    /// The builds that have had the project's tag shortly before, the newest first.
+    pub replaced: Vec<ReplacedBuild>,
+    /// When the project's tag was last pointed to the image, if it still does. Among the tags of a
+    /// name, a later one has a higher value, whatever the clock does.
     pub tagged_at: Option<Timestamp>,
     /// Since when the image waits for the cluster to accept a deploy, if it does.
     pub staged_at: Option<Timestamp>,
 }
 
 impl ProjectBuild {
+    /// Returns whether it has a field of [`crate::level::BUILD_ORIGINS`].
+    pub fn has_origin(&self) -> bool {
+        self.builder != Builder::Unknown || !self.checkout.is_empty() || !self.replaced.is_empty()
+    }
+
+    /// Takes the project's tag from the image.
+    pub fn untag(&mut self) {
+        self.tagged_at = None;
+        self.replaced.clear();
+    }
+
     /// Returns whether the project's tag points to the image, or may be about to.
     pub fn holds_image(&self, now: Timestamp) -> bool {
         self.tagged_at.is_some() || self.is_staged(now)

@@ -211,6 +211,12 @@ pub const FORMER_BINDINGS: u32 = 6;
 /// A receiver of alerts may be limited to stacks and to critical problems.
 pub const ALERT_FILTERS: u32 = 6;
 
+/// A build records how its project was named, its checkout, and the builds that it has replaced.
+pub const BUILD_ORIGINS: u32 = 7;
+
+/// A commit may be held because a deploy cannot apply one of its changes.
+pub const UNAPPLIED_COMMITS: u32 = 7;
+
 /// The leader deploys stacks from Git repositories.
 pub const GIT_SOURCES: u32 = 6;
 

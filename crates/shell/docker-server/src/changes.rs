@@ -42,6 +42,7 @@ pub(crate) async fn apply(cx: &Context, change: &Change, mut request: Request) -
     let mut warnings = Vec::new();
     if let Some(NewSpec { spec, old }) = prepared.new_spec(&state) {
         warnings = change::lenient::amend(&state, old, spec);
+        image_tag::check_builds(&state, old, spec)?;
         if let Some(lookup) = image_tag::plan(&state, old, spec) {
             warnings.extend(Box::pin(crate::image_tags::resolve(cx, lookup, spec)).await?);
         }

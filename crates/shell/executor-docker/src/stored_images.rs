@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bollard::query_parameters::ListImagesOptions;
+use bollard::query_parameters::{ListImagesOptions, RemoveImageOptions};
 use bytes::Bytes;
 use executor::{ByteSink, ExecError, ImageSource};
 use futures_util::future::try_join;
@@ -12,8 +12,8 @@ use http::Request;
 use http::header::CONTENT_TYPE;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use image_archive::Config;
 use image_archive::load::{self, Part};
+use image_archive::{Config, Salvage};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use types::image::{self, Blob, Sha256};
@@ -29,6 +29,9 @@ const COMPARED_MAX: usize = 32;
 
 /// How an engine with the containerd image store reports, as plain output, that a load failed.
 const NOT_UNPACKED: &str = "Error unpacking image";
+
+/// An export that is larger than this has more than the manifests of its image.
+const OMITTING_EXPORT_BYTES_MAX: usize = 1 << 20;
 
 /// Loads stored images into the engine.
 #[derive(Debug, Default)]
@@ -191,18 +194,71 @@ pub(crate) async fn export(engine: &Engine, image: &str, sink: ByteSink) -> Resu
         Some((name, digest)) => format!("{}@{digest}", image::repository(name)),
         None => image.to_owned(),
     };
+    let Some(small) = export_if_large(engine, &name, &sink).await? else {
+        return Ok(());
+    };
+
+    // The reader of the archive reports what is wrong with an invalid one.
+    let Ok(Some(salvage)) = Salvage::of(io::Cursor::new(&small)) else {
+        let _unread = sink.send(small).await;
+        return Ok(());
+    };
+    export_salvage(engine, salvage, &sink).await
+}
+
+async fn export_salvage(
+    engine: &Engine,
+    salvage: Salvage,
+    sink: &ByteSink,
+) -> Result<(), ExecError> {
+    let (input, chunks) = mpsc::channel(1);
+    let _is_received = input.send(salvage.archive.into()).await;
+    drop(input);
+
+    let failed = |why| ExecError::retry(format!("cannot export the image: {why}"));
+    let response = post(engine, chunks).await.map_err(|error| failed(error.to_string()))?;
+    if let Some(why) = refusal(&response) {
+        return Err(failed(why));
+    }
+
+    let exported = export_if_large(engine, &salvage.name, sink).await;
+    let options = None::<RemoveImageOptions>;
+    let _gone = engine.docker().remove_image(&salvage.name, options, None).await;
+    if let Some(small) = exported? {
+        let _unread = sink.send(small).await;
+    }
+    Ok(())
+}
+
+/// Sends an image of the engine, or returns its archive if that may lack the image's blobs.
+async fn export_if_large(
+    engine: &Engine,
+    name: &str,
+    sink: &ByteSink,
+) -> Result<Option<Bytes>, ExecError> {
     // Use the client with the long timeout, because the classic image store responds only after it
     // has written all layers to a temporary file.
     let docker = engine.docker_for_stop();
-    let mut chunks = Box::pin(docker.export_image(&name));
+    let mut chunks = Box::pin(docker.export_image(name));
+    let mut start = Some(Vec::new());
+
     while let Some(chunk) = chunks.next().await {
-        let chunk =
+        let mut chunk =
             chunk.map_err(|error| engine.operation_error("cannot export the image", &error))?;
+        if let Some(mut bytes) = start.take() {
+            bytes.extend_from_slice(&chunk);
+            if bytes.len() <= OMITTING_EXPORT_BYTES_MAX {
+                start = Some(bytes);
+                continue;
+            }
+            chunk = bytes.into();
+        }
+
         if sink.send(chunk).await.is_err() {
             break;
         }
     }
-    Ok(())
+    Ok(start.map(Bytes::from))
 }
 
 #[cfg(test)]

@@ -52,12 +52,14 @@ impl Checkout {
         create().map_err(|error| cannot_create(parent, &error))
     }
 
-    /// Fetches one commit. `dir` is the runner's directory.
+    /// Checks out one commit, and also fetches `baseline`, if that is not empty. `dir` is the
+    /// runner's directory.
     pub(crate) async fn fetch(
         &self,
         dir: &Path,
         source: &GitSource,
         commit: &str,
+        baseline: &str,
     ) -> Result<(), Outcome> {
         self.check_space().await?;
         let mut jail = remote::git_jail(dir, source).map_err(Outcome::Waiting)?;
@@ -65,7 +67,7 @@ impl Checkout {
         jail.mount("rw", &self.git_dir, "/git");
 
         let url = source.settings.url.as_str();
-        let arguments = ["sh", "-c", include_str!("fetch.sh"), "fetch", url, commit];
+        let arguments = ["sh", "-c", include_str!("fetch.sh"), "fetch", url, commit, baseline];
         let ended = tokio::select! {
             ended = jail.run(&arguments, FETCH_TIME_MAX) => ended.map_err(Outcome::Waiting)?,
             exceeded = self.wait_for_excess() => return Err(exceeded),

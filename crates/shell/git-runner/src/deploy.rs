@@ -38,7 +38,7 @@ async fn try_run(runner: &Runner, run: &Run) -> Result<Report, Outcome> {
     let jail = prepare_jail(runner, run, &checkout).map_err(Outcome::Waiting)?;
     let has_files = !job.commit.is_empty();
     if has_files {
-        checkout.fetch(&runner.dir, source, &job.commit).await?;
+        checkout.fetch(&runner.dir, source, &job.commit, &run.baseline).await?;
     }
 
     let socket = checkout.sockets.join("s");
@@ -84,6 +84,8 @@ fn prepare_jail(runner: &Runner, run: &Run, checkout: &Checkout) -> Result<Jail,
     };
     jail.env("GIT_BRANCH", branch);
     jail.env("GIT_COMMIT", &run.job.commit);
+    // It is not a flag, which the `swarmctl` of an earlier release would reject.
+    jail.env("SWARMCTL_GIT_BASELINE", &run.baseline);
     // Without a home, the checkout could supply Docker's config.json, and with it a helper to run.
     jail.env("DOCKER_CONFIG", "/keys");
     if !age.private.is_empty() {

@@ -147,7 +147,7 @@ impl Checkout {
 }
 
 /// Returns what `docker save` would write for an image with one layer.
-fn archive(layer: &[u8]) -> Result<Vec<u8>> {
+pub(crate) fn archive(layer: &[u8]) -> Result<Vec<u8>> {
     let blob =
         |bytes: &[u8]| Blob { digest: Hasher::digest(bytes), size_bytes: bytes.len() as u64 };
     let diff_id = blob(layer).digest.to_string();

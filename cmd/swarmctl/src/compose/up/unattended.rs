@@ -4,10 +4,12 @@ use std::fmt::Write as _;
 use std::sync::OnceLock;
 
 use compose::{Host, Project, Pull, Service, Stack};
+use deploy::Plan;
 use image_archive::Hasher;
 use manager_client::pin;
 use types::git::{HELD_REFUSAL, Hold, Outcome};
 
+use super::changed_files::ChangedFiles;
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out;
@@ -21,6 +23,7 @@ pub(crate) struct Unattended {
     applied: String,
     accepts_unset: bool,
     rendered: OnceLock<String>,
+    changed_files: OnceLock<ChangedFiles>,
     /// Why a check has ended the deploy.
     stopped: OnceLock<Outcome>,
 }
@@ -67,12 +70,39 @@ impl Unattended {
         }
 
         // The deploy itself reports why a project has no digest.
-        let rendered = self.rendered.get_or_init(|| digest(project, host).unwrap_or_default());
-        if !rendered.is_empty() && *rendered == self.applied {
+        let Ok(stack) = Stack::of(project, host) else {
+            return Ok(());
+        };
+        let rendered = self.rendered.get_or_init(|| digest(project, &stack).unwrap_or_default());
+        let changed = self.changed_files.get_or_init(|| ChangedFiles::find(project, &stack));
+        if !rendered.is_empty() && *rendered == self.applied && changed.is_empty() {
             out::note("the commit changes nothing in the project");
             return self.stop(Outcome::Repeated);
         }
         Ok(())
+    }
+
+    /// Holds a commit with a change that the plan would leave out.
+    pub(super) async fn check_plan(&self, client: &Client, plan: &Plan) -> Result<()> {
+        match self.left_out_by(client, plan).await? {
+            Some(why) => self.stop(Outcome::Held(Hold::Unapplied, why)),
+            None => Ok(()),
+        }
+    }
+
+    /// Says in a dry run what [`Self::check_plan`] would do.
+    pub(super) async fn warn_of_hold(&self, client: &Client, plan: &Plan) -> Result<()> {
+        if let Some(why) = self.left_out_by(client, plan).await? {
+            out::note_with_hints(&format!("warning: the commit would be held: {why}"));
+        }
+        Ok(())
+    }
+
+    async fn left_out_by(&self, client: &Client, plan: &Plan) -> Result<Option<String>> {
+        match self.changed_files.get() {
+            Some(changed) => changed.left_out_by(client, plan).await,
+            None => Ok(None),
+        }
     }
 
     /// Ends the deploy until every new image exists. A pipeline may still be building it.
@@ -124,8 +154,7 @@ fn require_image_key(service: &Service) -> Result<()> {
 
 /// Identifies everything that the files ask for. It does not depend on what is deployed, nor on
 /// how a file was encrypted.
-fn digest(project: &Project, host: &Host) -> Option<String> {
-    let stack = Stack::of(project, host).ok()?;
+fn digest(project: &Project, stack: &Stack) -> Option<String> {
     let mut described = project.rendered().to_string();
     for service in &stack.services {
         write!(described, "{:?}", service.spec).ok()?;

@@ -4,7 +4,7 @@ use super::*;
 use control::image::builds::{self, Source};
 
 fn stage(world: &mut World, who: &Principal, project: &str, name: &str) -> Result<String> {
-    let source = Source { project, revision: "" };
+    let source = Source { project, ..Source::default() };
     world.edit(who, |draft, entropy| builds::stage(draft, manifest(name, 1), source, entropy))
 }
 

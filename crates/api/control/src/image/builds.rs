@@ -10,28 +10,37 @@
 //!
 //! Only a push or a removal changes the tag of another project. See `design/images.md`.
 
+use std::time::Duration;
+
 use cluster_state::{Draft, Kind, State};
 use control_base::lookup::{image_named, image_versions};
-use types::image::{self, BUILDS_MAX, ImageKind, Manifest};
-use types::level::PROJECT_BUILDS;
-use types::{Entropy, StoredImage};
+use types::image::{self, BUILDS_MAX, Builder, ImageKind, Manifest, ReplacedBuild};
+use types::level::{BUILD_ORIGINS, PROJECT_BUILDS};
+use types::{Entropy, StoredImage, Timestamp};
 use volume_claims::upgrades::image_of;
 use wire::swarm::v1 as pb;
 
-use super::{Result, prune, record_for, write};
+use super::{Result, builders, prune, record_for, write};
 use crate::crud;
 use crate::error::ControlError;
 
 /// The maximum length of a project's name and of a revision.
 const TEXT_CHARS_MAX: usize = 128;
 
+/// The maximum number of replaced builds that a tag remembers.
+const REPLACED_MAX: usize = 8;
+
 /// Who has built an image, and from what.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct Source<'a> {
     /// The name of the project.
     pub project: &'a str,
     /// The git revision of the sources, or an empty string.
     pub revision: &'a str,
+    /// Identifies the machine and the directory of the project, or is empty.
+    pub checkout: &'a str,
+    /// How the project got its name.
+    pub builder: Builder,
 }
 
 impl Source<'_> {
@@ -39,7 +48,8 @@ impl Source<'_> {
         let is_printable = |text: &str| {
             text.chars().count() <= TEXT_CHARS_MAX && !text.chars().any(types::text::is_control)
         };
-        if !self.project.is_empty() && is_printable(self.project) && is_printable(self.revision) {
+        let texts = [self.project, self.revision, self.checkout];
+        if !self.project.is_empty() && texts.into_iter().all(is_printable) {
             return Ok(());
         }
         Err(ControlError::Argument(format!(
@@ -70,6 +80,12 @@ pub fn stage(
         source.revision.clone_into(&mut build.revision);
     }
     build.staged_at = Some(state.time());
+    if state.feature_level() >= BUILD_ORIGINS {
+        // `compose down` deletes the other signs that a project was deployed.
+        let is_environment = builders::was_deployed(&state, source.project);
+        build.builder = if is_environment { Builder::Environment } else { source.builder };
+        source.checkout.clone_into(&mut build.checkout);
+    }
 
     if image.builds.len() > BUILDS_MAX {
         return Err(ControlError::Precondition(format!(
@@ -96,7 +112,13 @@ pub fn copy(
 
     let manifest = Manifest { name: image::short_name(&request.name), ..original.manifest.clone() };
     let revision = revision(&state, &request.source_project, &request.source_reference);
-    stage(draft, manifest, Source { project: &request.project, revision }, entropy)
+    let source = Source {
+        project: &request.project,
+        revision,
+        checkout: &request.checkout,
+        builder: Builder::Named,
+    };
+    stage(draft, manifest, source, entropy)
 }
 
 /// Accepts and withdraws staged images outside of a release.
@@ -132,25 +154,55 @@ pub fn accept(draft: &mut Draft, project: &str, references: &[String]) -> Result
     Ok(())
 }
 
-/// Points the tag of a project to an image, given its current record.
+/// Points the tag of a project to an image, given its current record. That makes it the newest tag
+/// of its name, also if it pointed there before.
 pub fn point_tag(draft: &mut Draft, project: &str, mut image: StoredImage) -> Result<()> {
     let state = draft.state().clone();
+    let mut replaced = None;
     let others = image_versions(&state, &image.manifest.name).filter(|other| other.id != image.id);
     for other in others.filter(|other| other.tagged_at(project).is_some()) {
+        replaced = Some(replaced_with(&state, project, other));
+
         let mut other = StoredImage::clone(other);
-        other.builds.entry(project.to_owned()).or_default().tagged_at = None;
+        other.builds.entry(project.to_owned()).or_default().untag();
         forget_unneeded(&state, &mut other);
         write(draft, other)?;
     }
 
+    let tagged_at = next_tag_time(&state, &image.manifest.name);
     let build = image.builds.entry(project.to_owned()).or_default();
     build.staged_at = None;
-    if build.tagged_at.is_none() {
-        build.tagged_at = Some(state.time());
+    if let Some(replaced) = replaced {
+        build.replaced = replaced;
+    }
+    if build.tagged_at.replace(tagged_at).is_none() {
         // As after a push, the image must last until the project has released it again.
         image.released_by.remove(project);
     }
     write(draft, image)
+}
+
+/// Returns the builds that the tag of a project remembers when it leaves an image.
+fn replaced_with(state: &State, project: &str, image: &StoredImage) -> Vec<ReplacedBuild> {
+    if state.feature_level() < BUILD_ORIGINS {
+        return Vec::new();
+    }
+
+    let is_finished = builders::has_deployed(state, project, image);
+    let builds = builders::recent_builds(state, project, image).into_iter();
+    let reference = image.reference();
+    builds.filter(|build| !is_finished || build.reference != reference).take(REPLACED_MAX).collect()
+}
+
+/// Returns a time after all images and tags of a name, even if the clock has gone back.
+fn next_tag_time(state: &State, name: &str) -> Timestamp {
+    let newest = image_versions(state, name)
+        .flat_map(|image| {
+            let tags = image.builds.values().filter_map(|build| build.tagged_at);
+            tags.chain([image.meta.created_at])
+        })
+        .max();
+    state.time().max(newest.unwrap_or_default().plus(Duration::from_nanos(1)))
 }
 
 /// Returns the git revision from which a project has built an image, or an empty string.
@@ -162,7 +214,7 @@ pub fn revision<'a>(state: &'a State, project: &str, reference: &str) -> &'a str
 /// Removes the tags of all projects from a record.
 pub(super) fn remove_tags(state: &State, image: &mut StoredImage) {
     for build in image.builds.values_mut() {
-        build.tagged_at = None;
+        build.untag();
     }
     forget_unneeded(state, image);
 }
@@ -175,7 +227,7 @@ fn forget_unneeded(state: &State, image: &mut StoredImage) {
     });
 }
 
-fn is_released(state: &State, project: &str, reference: &str) -> bool {
+pub(super) fn is_released(state: &State, project: &str, reference: &str) -> bool {
     let releases = state.releases_of(project);
     releases.iter().flat_map(|release| release.specs()).any(|spec| image_of(spec) == reference)
 }

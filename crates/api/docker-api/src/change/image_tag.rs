@@ -16,10 +16,11 @@ use control::image::meaning;
 use control_base::lookup::{image_named, image_versions};
 use control_base::registry_login;
 use run_options::RunOptions;
-use types::{Service, pinned_tag};
+use types::{Service, ServiceSpec, pinned_tag};
 use wire::api::{self, task_spec::Runtime};
 
 use super::service::container;
+use crate::ApiError;
 
 /// A tag whose digest the server must look up.
 #[derive(PartialEq, Eq)]
@@ -30,6 +31,37 @@ pub struct Lookup {
     pub registry_auth: String,
     /// The service's present image, if that is this tag with a digest.
     pub current_image: Option<String>,
+}
+
+/// Refuses a spec whose tag must be resolved, if that would pass over a newer build.
+///
+/// # Errors
+/// With the projects, and what to do.
+pub fn check_builds(
+    state: &State,
+    old: Option<&Service>,
+    spec: &api::ServiceSpec,
+) -> Result<(), ApiError> {
+    let Ok(wanted) = control::service::spec(Some(spec.clone())) else {
+        return Ok(());
+    };
+    let tag = wanted.task.container().map_or("", |container| container.image.as_str());
+
+    match meaning::project_of(&wanted) {
+        Some(project) if is_registry_tag(tag) && kept_image(old, &wanted, tag).is_none() => {
+            meaning::refuse_passing_over(state, project, tag).map_err(ApiError::invalid)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the image of a service if an update neither changes its tag nor is forced.
+fn kept_image<'a>(old: Option<&'a Service>, wanted: &ServiceSpec, tag: &str) -> Option<&'a str> {
+    let old = &old?.spec;
+    let image = old.task.container()?.image.as_str();
+    let is_kept = pinned_tag::of(old).unwrap_or(image) == tag
+        && wanted.task.force_update <= old.task.force_update;
+    is_kept.then_some(image)
 }
 
 /// Returns the lookup that a new spec needs. If the image stays the same, restores its digest.
@@ -44,10 +76,7 @@ pub fn plan(state: &State, old: Option<&Service>, spec: &mut api::ServiceSpec) -
     }
 
     let old_image = old.and_then(|old| Some(old.spec.task.container()?.image.as_str()));
-    if let (Some(old), Some(old_image)) = (old, old_image)
-        && pinned_tag::of(&old.spec).unwrap_or(old_image) == tag
-        && wanted.task.force_update <= old.spec.task.force_update
-    {
+    if let Some(old_image) = kept_image(old, &wanted, tag) {
         if !has_pull_policy {
             pin(spec, tag, old_image);
         }
@@ -59,7 +88,7 @@ pub fn plan(state: &State, old: Option<&Service>, spec: &mut api::ServiceSpec) -
     let is_stored = match meaning::project_of(&wanted) {
         // Under the plain name, a node has the build of whichever project came last.
         Some(project) if is_built => {
-            let stored = meaning::of(state, project, tag).image();
+            let stored = meaning::preferred(state, project, tag);
             if let Some(stored) = stored {
                 container(spec)?.image = stored.reference();
             }
@@ -117,7 +146,7 @@ pub(crate) fn show_task_as_sent(service_labels: &types::Labels, task: &mut api::
 #[cfg(test)]
 mod tests {
     use types::container::PullOptions;
-    use types::{Annotations, ServiceId, ServiceSpec};
+    use types::{Annotations, ServiceId};
 
     use super::*;
 

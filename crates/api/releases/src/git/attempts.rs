@@ -7,7 +7,7 @@ use cluster_state::{Draft, Record, State};
 use control_base::error::ControlError;
 use types::access::Login;
 use types::copies::preview_stack;
-use types::git::{Attempt, AttemptState, GitSource, Keys, Outage, Outcome, Progress};
+use types::git::{Attempt, AttemptState, GitSource, Hold, Keys, Outage, Outcome, Progress};
 use types::id::GitSourceId;
 use types::release::ReleaseState;
 use types::{Entropy, Timestamp};
@@ -37,6 +37,9 @@ pub struct Run {
     pub applied: String,
     /// Whether a variable without a value is taken as empty.
     pub accepts_unset: bool,
+    /// The commit whose code runs, so that the job can find changes that it cannot apply. Empty if
+    /// that is unknown, or a person has accepted those changes.
+    pub baseline: String,
     /// Whether a preview begins with the data of its stack.
     pub with_data: bool,
 }
@@ -122,6 +125,7 @@ pub fn begin(
     let is_automatic = job.target == Target::Stack && !attempt.is_requested;
     let applied = if is_automatic { source.progress.rendered.clone() } else { String::new() };
     let accepts_unset = job.target != Target::Stack || attempt.accepted.is_some();
+    let baseline = baseline(draft.state(), seen, job, &attempt).to_owned();
 
     match &job.target {
         Target::Stack => source.progress.attempt = Some(attempt),
@@ -137,7 +141,23 @@ pub fn begin(
         Target::Preview(branch) => gets_data(draft.state(), seen.name(), branch),
         _ => false,
     };
-    Ok(Run { source, job: job.clone(), login, applied, accepts_unset, with_data })
+    Ok(Run { source, job: job.clone(), login, applied, accepts_unset, baseline, with_data })
+}
+
+fn baseline<'a>(state: &State, source: &'a GitSource, job: &Job, attempt: &Attempt) -> &'a str {
+    let progress = &source.progress;
+    let is_accepted = attempt.accepted >= Some(Hold::Unapplied.at_level(state.feature_level()));
+
+    match &job.target {
+        Target::Removal(_) => "",
+        Target::Stack if is_accepted => "",
+        Target::Stack | Target::DryRun => &progress.deployed_commit,
+        // A new preview begins with the images of its stack.
+        Target::Preview(branch) => match progress.previews.get(branch) {
+            Some(last) if last.state == AttemptState::Deployed => &last.commit,
+            _ => &progress.deployed_commit,
+        },
+    }
 }
 
 /// A preview that began before the grant stays without data, and must still follow its branch.
@@ -189,6 +209,12 @@ pub fn finish(draft: &mut Draft, run: &Run, report: &Report) -> Result<()> {
         return Ok(());
     }
 
+    let mut report = report.clone();
+    if let Outcome::Held(hold, _) = &mut report.outcome {
+        *hold = hold.at_level(draft.state().feature_level());
+    }
+
+    let report = &report;
     let now = draft.state().time();
     let progress = &mut source.progress;
     match &run.job.target {

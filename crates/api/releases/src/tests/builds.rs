@@ -14,7 +14,7 @@ fn manifest(content: u8) -> Manifest {
 }
 
 fn stage(shop: &mut Shop, project: &str, content: u8, revision: &str) -> String {
-    let source = Source { project, revision };
+    let source = Source { project, revision, ..Source::default() };
     let staged = shop
         .edit(&ADMIN, |draft, entropy| builds::stage(draft, manifest(content), source, entropy));
     staged.unwrap()

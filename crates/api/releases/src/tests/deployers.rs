@@ -168,7 +168,7 @@ fn guess_during_release(is_adopted: bool, password: &str) -> Result<u64> {
         config: Blob { digest: Sha256([1; 32]), size_bytes: 1 },
         layers: Vec::new(),
     };
-    let source = Source { project: "shop", revision: "" };
+    let source = Source { project: "shop", ..Source::default() };
     let image =
         shop.edit(&deployer(), |draft, entropy| builds::stage(draft, manifest, source, entropy));
     let images = Some(pb::ReleaseImages { staged: vec![image.unwrap()] });

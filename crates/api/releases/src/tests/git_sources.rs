@@ -180,6 +180,22 @@ fn a_loss_needs_the_acceptance_of_that_commit() {
 }
 
 #[test]
+fn a_job_compares_with_the_deployed_commit_until_a_person_accepts_the_difference() {
+    let mut shop = Shop::with_source();
+    shop.deploy_commit('a', &[spec("web", "web:1")]);
+    let deployed = "a".repeat(40);
+
+    for (digit, hold) in [('b', Hold::Unapplied), ('c', Hold::Variables), ('c', Hold::Unapplied)] {
+        let run = shop.begin_job(&main_at(digit));
+        assert_eq!(run.baseline, deployed);
+        shop.end_job(&run, Outcome::Held(hold, String::new()));
+        shop.request_sync(&deployer(), &digit.to_string().repeat(7)).unwrap();
+    }
+
+    assert_eq!(shop.begin_job(&main_at('c')).baseline, "");
+}
+
+#[test]
 fn a_deploy_by_hand_stops_a_job_that_is_under_way() {
     let mut shop = Shop::with_source();
     let run = shop.begin_job(&main_at('a'));

@@ -138,9 +138,29 @@ pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Discovered) -
     if let Some(name) = options.name.as_ref().or(reader.host.stored_project.as_ref()) {
         return Ok(name.clone());
     }
+    if let Some(name) = written_name(reader, found)? {
+        return Ok(name);
+    }
+
+    let dir = found.dir.file_name().unwrap_or_default().to_string_lossy();
+    let name = normalized(&dir);
+    if name.is_empty() { Err(invalid_name_error(&dir)) } else { Ok(name) }
+}
+
+/// Returns whether nothing but its directory names the project.
+pub(super) fn is_named_by_directory(
+    reader: &Reader<'_>,
+    options: &Options,
+    found: &Discovered,
+) -> bool {
+    options.name.is_none() && matches!(written_name(reader, found), Ok(None))
+}
+
+/// Returns the name in the environment, or else that in the files.
+fn written_name(reader: &Reader<'_>, found: &Discovered) -> Result<Option<String>> {
     if let Some(name) = found.variables.get(PROJECT_NAME).filter(|name| !name.is_empty()) {
         return if normalized(name) == *name {
-            Ok(name.clone())
+            Ok(Some(name.clone()))
         } else {
             Err(invalid_name_error(name))
         };
@@ -156,10 +176,7 @@ pub(super) fn name(reader: &Reader<'_>, options: &Options, found: &Discovered) -
     }
     let lookup = |name: &str| found.variables.get(name).cloned();
     let written = reader.interpolator.text(&written, "name", &lookup)?;
-
-    let dir = found.dir.file_name().unwrap_or_default().to_string_lossy();
-    let mut names = [normalized(&written), normalized(&dir)].into_iter();
-    names.find(|name| !name.is_empty()).ok_or_else(|| invalid_name_error(&dir))
+    Ok(Some(normalized(&written)).filter(|name| !name.is_empty()))
 }
 
 fn normalized(name: &str) -> String {

@@ -21,7 +21,7 @@ mod traefik;
 mod words;
 mod yaml;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -83,6 +83,9 @@ pub struct Project {
     pub warnings: Vec<String>,
     /// The hosts of its routes, if it is a preview.
     pub preview_hosts: BTreeSet<String>,
+    /// If it is a preview, the name that each service has in the project that it previews.
+    pub originals: BTreeMap<String, String>,
+    pub(crate) is_named_by_directory: bool,
     pub(crate) dialect: Dialect,
     pub(crate) dir: PathBuf,
     pub(crate) model: Value,
@@ -112,6 +115,7 @@ impl Project {
         let mut reader = Reader::new(host, options.dialect);
         let mut found = discover::find(&reader, options)?;
         let name = discover::name(&reader, options, &found)?;
+        let is_named_by_directory = discover::is_named_by_directory(&reader, options, &found);
         if options.dialect == Dialect::Compose {
             found.variables.insert(discover::PROJECT_NAME.to_owned(), name.clone());
         }
@@ -139,6 +143,8 @@ impl Project {
             shadowed: reader.shadowed.take().into_iter().collect(),
             warnings: Vec::new(),
             preview_hosts: BTreeSet::new(),
+            originals: BTreeMap::new(),
+            is_named_by_directory,
             dialect: options.dialect,
             dir: found.dir,
             model,
@@ -163,6 +169,24 @@ impl Project {
             made.map_err(|error| project.located(error))?;
         }
         Ok(project)
+    }
+
+    /// Returns the compose files that were found or named, without those that they include.
+    pub fn compose_files(&self) -> &[PathBuf] {
+        &self.files
+    }
+
+    /// Returns the `build` sections in the text of a compose file as they are written, by the names
+    /// of their services in the cluster. An invalid text has none.
+    pub fn build_sections(&self, text: &str) -> BTreeMap<String, String> {
+        let documents = yaml::documents("", text, self.dialect).unwrap_or_default();
+        documents
+            .iter()
+            .filter_map(|document| document.value["services"].as_object())
+            .flatten()
+            .filter(|(_, service)| !service["build"].is_null())
+            .map(|(name, service)| (self.service_name(name), service["build"].to_string()))
+            .collect()
     }
 
     /// Finds only the name of the project, by which its stored variables are looked up.

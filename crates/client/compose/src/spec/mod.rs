@@ -67,6 +67,8 @@ pub use types::seed::DIRECTORY_LABEL;
 pub struct Stack {
     /// The name of the stack.
     pub name: String,
+    /// Whether nothing but its directory names the project.
+    pub is_named_by_directory: bool,
     /// The project's directory.
     pub dir: std::path::PathBuf,
     /// The networks to create for the stack. External networks are not listed.
@@ -217,6 +219,7 @@ impl Stack {
         files.extend(notes.files.into_values());
         let mut stack = Self {
             name: project.name.clone(),
+            is_named_by_directory: project.is_named_by_directory,
             dir: project.dir.clone(),
             networks,
             external_networks: networks::external(&context)?,

@@ -107,6 +107,9 @@ impl Project {
             self.warnings.extend(refusals.iter().map(ToString::to_string));
         }
 
+        let names = self.service_names().into_iter();
+        self.originals = names.map(|(full, name)| (full, preview.parent_service(&name))).collect();
+
         let mut left_out = BTreeSet::new();
         self.own_resources(preview, &mut left_out);
         self.own_mounts(&mut left_out)?;

@@ -151,6 +151,11 @@ pub(super) fn of(spec: &Value) -> Keys {
         reader.add("deploy.mode", snake_case(mode).replace('_', "-"));
     }
     reader.read(&Place::default(), "", &spec);
+
+    // The key `platform` is stored both as an option of the container and as its placement.
+    if let Some(platforms) = reader.keys.get_mut("platform") {
+        platforms.dedup();
+    }
     reader.keys
 }
 
@@ -264,6 +269,10 @@ impl Reader {
                 ("networks", name.clone(), name)
             }
             "Secrets" | "Configs" => return self.file(place, list, item),
+            "Platforms" => {
+                let platform = format!("{}/{}", text(&item["OS"]), text(&item["Architecture"]));
+                return self.add(&place.key, platform.trim_end_matches('/').to_owned());
+            }
             "Ports" => return self.add(&place.key, port(item)),
             _ => return self.add(&place.key, text(item)),
         };

@@ -1,7 +1,29 @@
-//! The git revision of a project.
+//! The checkout of a project, and its git revision.
 
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
+
+use image_archive::Hasher;
+use wire::swarm::v1::DeploySource;
+
+/// Identifies a directory of this machine, without disclosing either name.
+pub fn checkout_of(dir: &Path) -> String {
+    let mut hasher = Hasher::default();
+    hasher.update(nix::unistd::gethostname().unwrap_or_default().as_bytes());
+    hasher.update(dir.canonicalize().as_deref().unwrap_or(dir).as_os_str().as_bytes());
+    format!("{:.16}", hasher.finish().hex())
+}
+
+/// Describes the files from which a deploy runs.
+pub(crate) fn source_of(dir: &Path) -> DeploySource {
+    DeploySource { checkout: checkout_of(dir), revision: of(dir) }
+}
+
+/// Identifies the files for which the user takes the image of another project.
+pub fn checkout_of_choice(dir: &Path) -> String {
+    control::image::meaning::checkout_of_choice(&source_of(dir))
+}
 
 /// Returns the abbreviated commit of the repository around `dir`, with `-dirty` if tracked files
 /// have changed. It is empty if there is no repository, or git is not installed.

@@ -5,7 +5,7 @@
 
 use compose::Pull;
 use manager_client::error::Result;
-use manager_client::out;
+use manager_client::{out, pin};
 use serde_json::Value;
 use types::image::{is_stored, repository, short_name};
 
@@ -63,11 +63,15 @@ impl RunningImage {
         }
 
         if let Some(digest) = digests.first() {
-            let implied_tag = if repository(declared) == declared { ":latest" } else { "" };
-            return Choice::Keep(format!("{declared}{implied_tag}@{digest}"));
+            return Choice::Keep(with_digest(declared, digest));
         }
         if has_tag { Choice::Keep(declared.to_owned()) } else { Choice::Unnamed }
     }
+}
+
+fn with_digest(name: &str, digest: &str) -> String {
+    let implied_tag = if repository(name) == name { ":latest" } else { "" };
+    format!("{name}{implied_tag}@{digest}")
 }
 
 fn digest_of(reference: &str) -> Option<&str> {
@@ -114,7 +118,10 @@ impl TakeOver<'_> {
                 .map(|other| self.name_in_files(other))
                 .collect();
             let image = match predecessor(&self.containers, self.name_in_files(service), &peers) {
-                Some(old) => Box::pin(self.image_for(service, old, planned)).await?,
+                Some(old) => {
+                    let with_login = plan.options.with_registry_auth;
+                    Box::pin(self.image_for(service, old, planned, with_login)).await?
+                }
                 None => planned.to_owned(),
             };
             plan.images[index].set_reference(image);
@@ -131,9 +138,21 @@ impl TakeOver<'_> {
         service: &compose::Service,
         old: &Container,
         planned: &str,
+        with_login: bool,
     ) -> Result<String> {
         let compose::Service { name, image, pull, .. } = service;
-        let running = self.inspect_image(old).await?;
+        let mut running = self.inspect_image(old).await?;
+
+        // The containerd image store lists no digest for an image that has lost its tag. There, the
+        // ID of a pulled image is its digest, which the registry can confirm.
+        if running.choose(image, planned, *pull) == Choice::Unnamed {
+            let by_id = with_digest(image, &running.id);
+            let found = pin::in_registry(self.node.client, &by_id, with_login).await;
+            if found.is_ok_and(|reference| !reference.is_empty()) {
+                running.digests.push(by_id);
+            }
+        }
+
         match running.choose(image, planned, *pull) {
             Choice::Keep(reference) => {
                 out::note(&format!(

@@ -2071,6 +2071,7 @@ pub mod image_store_client {
         }
 
         /// Begins a push: checks the manifest and the free space, and keeps the blobs for an hour.
+        /// Here and in a commit, a layer of size 0 stands for the stored layer with its digest.
         pub fn prepare(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::ImageManifest>) -> Call<'_, wire::swarm::v1::BlobList> {
             self.0.unary("/swarm.v1.ImageStore/Prepare", request.into_request())
         }
@@ -2173,6 +2174,7 @@ pub mod image_store_server {
     /// The methods of `swarm.v1.ImageStore`.
     pub trait ImageStore: Send + Sync + 'static {
         /// Begins a push: checks the manifest and the free space, and keeps the blobs for an hour.
+        /// Here and in a commit, a layer of size 0 stands for the stored layer with its digest.
         fn prepare(&self, request: Request<wire::swarm::v1::ImageManifest>) -> impl Future<Output = Result<Response<wire::swarm::v1::BlobList>, Status>> + Send;
 
         /// Stores one blob that Prepare reported as missing.

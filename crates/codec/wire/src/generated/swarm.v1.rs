@@ -634,7 +634,7 @@ pub struct GitAttempt {
     /// "running", "deploying", "deployed", "failed", "held" or "waiting".
     #[prost(string, tag = "5")]
     pub state: ::prost::alloc::string::String,
-    /// Why it is held, and what has been accepted: "variables", "losses" or nothing.
+    /// Why it is held, and what has been accepted: "variables", "unapplied", "losses" or nothing.
     #[prost(string, tag = "6")]
     pub hold: ::prost::alloc::string::String,
     #[prost(string, tag = "7")]
@@ -1578,7 +1578,7 @@ pub struct ImageRecord {
     pub builds: ::prost::alloc::vec::Vec<ProjectBuildRecord>,
 }
 /// What an image is to a project that has built it, or has chosen it.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProjectBuildRecord {
     #[prost(string, tag = "1")]
     pub project: ::prost::alloc::string::String,
@@ -1591,6 +1591,26 @@ pub struct ProjectBuildRecord {
     /// Since when the image waits for the cluster to accept a deploy.
     #[prost(fixed64, optional, tag = "4")]
     pub staged_at_ns: ::core::option::Option<u64>,
+    /// Identifies the machine and the directory of the project.
+    #[prost(string, tag = "1520")]
+    pub checkout: ::prost::alloc::string::String,
+    /// "directory", "named", "publisher", "environment" or nothing.
+    #[prost(string, tag = "1521")]
+    pub builder: ::prost::alloc::string::String,
+    /// The builds that have had the project's tag shortly before, the newest first.
+    #[prost(message, repeated, tag = "1522")]
+    pub replaced: ::prost::alloc::vec::Vec<ReplacedBuildRecord>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplacedBuildRecord {
+    #[prost(string, tag = "1")]
+    pub reference: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub revision: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub checkout: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "4")]
+    pub tagged_at_ns: u64,
 }
 /// What an image consists of.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -5387,6 +5407,13 @@ pub struct CommitImageAsRequest {
     /// The git revision of the build's sources.
     #[prost(string, tag = "3")]
     pub revision: ::prost::alloc::string::String,
+    /// Identifies the machine and the directory of the project.
+    #[prost(string, tag = "1520")]
+    pub checkout: ::prost::alloc::string::String,
+    /// How the project got its name: "directory", "named", or "publisher" if it is named and the image
+    /// also goes to its registry.
+    #[prost(string, tag = "1521")]
+    pub builder: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyBuildRequest {
@@ -5399,6 +5426,9 @@ pub struct CopyBuildRequest {
     pub source_project: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub source_reference: ::prost::alloc::string::String,
+    /// As in CommitImageAsRequest.
+    #[prost(string, tag = "1520")]
+    pub checkout: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SettleBuildsRequest {
@@ -5472,9 +5502,20 @@ pub struct FindImageRequest {
     #[prost(string, tag = "1020")]
     pub project: ::prost::alloc::string::String,
     /// Whether the project's file has a build section for the name. It is then not offered the build
-    /// of a project that is deployed.
+    /// of a project that is deployed, unless the name has no other build.
     #[prost(bool, tag = "1220")]
     pub has_build: bool,
+    /// Set by clients that obey `refusal`. Earlier ones get an error or no image instead.
+    #[prost(message, optional, tag = "1520")]
+    pub source: ::core::option::Option<DeploySource>,
+}
+/// The files from which a deploy runs. The fields are as in CommitImageAsRequest, and may be empty.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeploySource {
+    #[prost(string, tag = "1")]
+    pub checkout: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub revision: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FindImageResponse {
@@ -5496,6 +5537,13 @@ pub struct FindImageResponse {
     /// The stacks whose releases have used the image since it was pushed.
     #[prost(string, repeated, tag = "1022")]
     pub released_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The undeployed project that has built the image for others. The image then takes precedence over
+    /// the registry's, whatever its origin.
+    #[prost(string, tag = "1520")]
+    pub followed_project: ::prost::alloc::string::String,
+    /// Why a deploy must not use the name as it is.
+    #[prost(string, tag = "1521")]
+    pub refusal: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveImageRequest {

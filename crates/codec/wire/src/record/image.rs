@@ -1,6 +1,6 @@
 //! The messages and the stored form of the container images that managers keep.
 
-use types::image::{Blob, DigestError, ImageKind, Manifest, ProjectBuild};
+use types::image::{Blob, Builder, DigestError, ImageKind, Manifest, ProjectBuild, ReplacedBuild};
 use types::node::Platform;
 use types::{ImageId, StoredImage, Timestamp};
 
@@ -87,21 +87,39 @@ pub(crate) fn record(image: &StoredImage) -> v1::ImageRecord {
 }
 
 fn build_record(project: &str, build: &ProjectBuild) -> v1::ProjectBuildRecord {
+    let replaced = build.replaced.iter().map(|old| v1::ReplacedBuildRecord {
+        reference: old.reference.clone(),
+        revision: old.revision.clone(),
+        checkout: old.checkout.clone(),
+        tagged_at_ns: old.tagged_at.0,
+    });
     v1::ProjectBuildRecord {
         project: project.to_owned(),
         revision: build.revision.clone(),
+        checkout: build.checkout.clone(),
+        builder: build.builder.name().to_owned(),
+        replaced: replaced.collect(),
         tagged_at_ns: build.tagged_at.map(|time| time.0),
         staged_at_ns: build.staged_at.map(|time| time.0),
     }
 }
 
-fn read_build(record: v1::ProjectBuildRecord) -> (String, ProjectBuild) {
+fn read_build(record: v1::ProjectBuildRecord) -> Result<(String, ProjectBuild), RecordError> {
+    let replaced = record.replaced.into_iter().map(|old| ReplacedBuild {
+        reference: old.reference,
+        revision: old.revision,
+        checkout: old.checkout,
+        tagged_at: Timestamp(old.tagged_at_ns),
+    });
     let build = ProjectBuild {
         revision: record.revision,
+        checkout: record.checkout,
+        builder: Builder::from_name(&record.builder).ok_or(RecordError::Unknown("builder"))?,
+        replaced: replaced.collect(),
         tagged_at: record.tagged_at_ns.map(Timestamp),
         staged_at: record.staged_at_ns.map(Timestamp),
     };
-    (record.project, build)
+    Ok((record.project, build))
 }
 
 pub(crate) fn read(record: v1::ImageRecord) -> Result<StoredImage, RecordError> {
@@ -118,6 +136,6 @@ pub(crate) fn read(record: v1::ImageRecord) -> Result<StoredImage, RecordError> 
         manifest: manifest.ok_or(RecordError::Unknown("manifest"))?,
         released_by: record.released_by.into_iter().collect(),
         is_explicit: record.is_explicit,
-        builds: record.builds.into_iter().map(read_build).collect(),
+        builds: record.builds.into_iter().map(read_build).collect::<Result<_, _>>()?,
     })
 }

@@ -373,13 +373,23 @@ impl Gen {
 
     /// A stored image.
     pub fn stored_image(&mut self) -> types::StoredImage {
-        use types::image::{Blob, ImageKind, Manifest, ProjectBuild, Sha256};
+        use types::image::{
+            Blob, Builder, ImageKind, Manifest, ProjectBuild, ReplacedBuild, Sha256,
+        };
         let blob = |g: &mut Self| Blob {
             digest: Sha256(std::array::from_fn(|_| g.pick(&[0, 1, 0xab, 0xff]))),
             size_bytes: g.number(),
         };
         let build = |g: &mut Self| ProjectBuild {
             revision: g.text(),
+            checkout: g.text(),
+            builder: g.pick(&Builder::ALL),
+            replaced: g.list(|g| ReplacedBuild {
+                reference: g.text(),
+                revision: g.text(),
+                checkout: g.text(),
+                tagged_at: g.timestamp(),
+            }),
             tagged_at: g.maybe(Self::timestamp),
             staged_at: g.maybe(Self::timestamp),
         };

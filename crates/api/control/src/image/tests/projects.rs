@@ -1,6 +1,6 @@
 //! The tags of projects.
 
-use types::image::STAGING_TIME;
+use types::image::{Builder, STAGING_TIME};
 use types::naming::STACK_LABEL;
 
 use super::*;
@@ -17,7 +17,12 @@ fn in_project(project: &str, image: &str) -> ServiceSpec {
 }
 
 fn asked_by(project: &str) -> pb::FindImageRequest {
-    pb::FindImageRequest { name: NAME.to_owned(), project: project.to_owned(), has_build: false }
+    pb::FindImageRequest {
+        name: NAME.to_owned(),
+        project: project.to_owned(),
+        has_build: false,
+        source: Some(pb::DeploySource::default()),
+    }
 }
 
 impl Store {
@@ -26,8 +31,13 @@ impl Store {
     }
 
     fn stage(&mut self, project: &str, version: u8) -> Result<String> {
+        let revision = &format!("commit{version}");
+        let source = Source { project, revision, builder: Builder::Named, checkout: "" };
+        self.stage_from(source, version)
+    }
+
+    fn stage_from(&mut self, source: Source<'_>, version: u8) -> Result<String> {
         self.wait(std::time::Duration::from_secs(1));
-        let source = Source { project, revision: &format!("commit{version}") };
         builds::stage(&mut self.0, manifest(NAME, version), source, &mut self.1)
     }
 
@@ -35,6 +45,23 @@ impl Store {
         let reference = self.stage(project, version).unwrap();
         builds::accept(&mut self.0, project, std::slice::from_ref(&reference)).unwrap();
         reference
+    }
+
+    fn build_from(&mut self, source: Source<'_>, version: u8) -> String {
+        let reference = self.stage_from(source, version).unwrap();
+        builds::accept(&mut self.0, source.project, std::slice::from_ref(&reference)).unwrap();
+        reference
+    }
+
+    fn find(&self, request: &pb::FindImageRequest) -> pb::FindImageResponse {
+        meaning::find(self.0.state(), request).unwrap()
+    }
+
+    /// Returns why a deploy of `live` from a checkout and a commit fails.
+    fn refusal(&self, checkout: &str, revision: &str) -> String {
+        let source =
+            pb::DeploySource { checkout: checkout.to_owned(), revision: revision.to_owned() };
+        self.find(&pb::FindImageRequest { source: Some(source), ..asked_by("live") }).refusal
     }
 
     fn withdraw(&mut self, project: &str, reference: String) {
@@ -51,8 +78,13 @@ impl Store {
         service::create(&mut self.0, spec, Timestamp::ZERO, &mut self.1).unwrap();
     }
 
-    fn meaning(&self, project: &str) -> Meaning<'_> {
+    fn meaning<'a>(&'a self, project: &'a str) -> Meaning<'a> {
         meaning::of(self.0.state(), project, "web")
+    }
+
+    fn service_id(&self, project: &str) -> String {
+        let mut services = self.0.state().services().iter();
+        services.find(|s| meaning::project_of(&s.spec) == Some(project)).unwrap().id.to_string()
     }
 
     fn version_in(&self, project: &str) -> Option<u8> {
@@ -70,7 +102,7 @@ fn a_build_moves_the_tag_of_its_project_and_a_push_those_of_all() {
     assert_eq!(versions(&store), [Some(2), Some(3), Some(1)]);
     assert_eq!(image_named(store.0.state(), NAME).unwrap().reference(), newest);
 
-    assert_eq!(meaning::find(store.0.state(), &asked_by("live")).newer_in, ["trial"]);
+    assert_eq!(store.find(&asked_by("live")).newer_in, ["trial"]);
     assert!(prune(&mut store.0, false).unwrap().deleted.is_empty());
 
     commit_explicit(&mut store.0, manifest(NAME, 4), &mut store.1).unwrap();
@@ -97,20 +129,161 @@ fn a_project_without_a_tag_keeps_what_it_runs() {
 }
 
 #[test]
-fn a_project_that_builds_a_name_is_not_offered_the_build_of_a_deployed_one() {
+fn a_project_that_builds_a_name_is_offered_only_the_single_build_of_a_deployed_one() {
     let mut store = Store::at(NEWEST);
     let built = store.build("trial", 1);
     let consumer = asked_by("live");
     let builder = pb::FindImageRequest { has_build: true, ..asked_by("live") };
-    assert_eq!(meaning::find(store.0.state(), &builder).reference, built);
+    assert_eq!(store.find(&builder).reference, built);
 
     store.run("trial", &built);
-    let withheld = meaning::find(store.0.state(), &builder);
+    assert_eq!(store.find(&builder).reference, built);
+
+    let built = store.build("trial", 2);
+    let withheld = store.find(&builder);
     assert_eq!((withheld.origin(), withheld.reference.as_str()), (pb::ImageOrigin::Foreign, ""));
-    assert_eq!(meaning::find(store.0.state(), &consumer).reference, built);
+    assert_eq!(store.find(&consumer).reference, built);
 
     store.run("live", &built);
-    assert_eq!(meaning::find(store.0.state(), &builder).reference, built);
+    assert_eq!(store.find(&builder).reference, built);
+}
+
+fn named(project: &str, builder: Builder) -> Source<'_> {
+    Source { project, builder, ..Source::default() }
+}
+
+#[test]
+fn a_stack_follows_a_checkout_until_it_builds_or_the_checkout_is_deployed() {
+    let checkout = named("repo", Builder::Directory);
+    let mut store = Store::at(NEWEST);
+    store.push(NAME, 1).unwrap();
+    let first = store.build_from(checkout, 2);
+    assert_eq!(store.version_in("live"), Some(2));
+
+    store.run("live", &first);
+    store.build_from(checkout, 3);
+    assert_eq!(store.find(&asked_by("live")).followed_project, "repo");
+
+    // A build counts as the newest even if it results in the image that the tag has.
+    for _ in 0..2 {
+        store.build("live", 4);
+        assert_eq!(store.version_in("live"), Some(4));
+        store.build_from(checkout, 3);
+        assert_eq!(store.version_in("live"), Some(3));
+    }
+
+    store.run("repo", &first);
+    store.build_from(checkout, 5);
+    assert_eq!((store.version_in("live"), store.refusal("", "").as_str()), (Some(4), ""));
+
+    // It is still an environment after `compose down`.
+    let id = store.service_id("repo");
+    service::remove(&mut store.0, &id).unwrap();
+    store.build_from(checkout, 6);
+    assert_eq!(store.version_in("live"), Some(4));
+    assert!(store.refusal("", "").contains("--images-from repo"));
+}
+
+#[test]
+fn the_order_of_builds_does_not_depend_on_the_clock() {
+    let mut store = Store::at(NEWEST);
+    let own = store.stage("live", 1).unwrap();
+    let other = store.stage_from(named("repo", Builder::Directory), 2).unwrap();
+
+    for (project, reference, version) in
+        [("repo", other.clone(), 2), ("live", own, 1), ("repo", other, 2)]
+    {
+        builds::accept(&mut store.0, project, &[reference]).unwrap();
+        assert_eq!(store.version_in("live"), Some(version));
+    }
+}
+
+#[test]
+fn a_newer_build_of_a_named_undeployed_project_stops_a_deploy_with_every_client() {
+    let mut store = Store::at(NEWEST);
+    store.build("live", 1);
+    let newer = store.build("ci", 2);
+    assert!(store.refusal("", "").contains("--images-from ci"));
+    assert!(meaning::refuse_passing_over(store.0.state(), "live", NAME).is_err());
+
+    let released = pb::FindImageRequest { source: None, ..asked_by("live") };
+    assert_eq!(store.find(&released).reference, "");
+    let plan = pb::FindImageRequest { has_build: true, ..released };
+    assert!(meaning::find(store.0.state(), &plan).is_err());
+
+    store.build("live", 1);
+    assert_eq!(store.refusal("", ""), "");
+    store.build("ci", 2);
+    store.run("ci", &newer);
+    assert_eq!((store.version_in("live"), store.refusal("", "").as_str()), (Some(1), ""));
+}
+
+#[test]
+fn a_build_that_goes_to_the_registry_does_not_stop_a_stack_that_pulls() {
+    let mut store = Store::at(NEWEST);
+    store.run("live", "web");
+    store.build_from(named("ci", Builder::Publisher), 1);
+    assert_eq!((store.meaning("live"), store.refusal("", "").as_str()), (Meaning::Nothing, ""));
+
+    store.build("ci", 2);
+    assert!(store.refusal("", "").contains("--images-from ci"));
+}
+
+#[test]
+fn a_build_of_unknown_naming_is_followed_but_never_replaces_an_own_one() {
+    let checkout = named("repo", Builder::Directory);
+    let mut store = Store::at(PROJECT_BUILDS);
+    let first = store.build_from(checkout, 1);
+    store.run("live", &first);
+    store.build_from(checkout, 2);
+    assert_eq!(store.version_in("live"), Some(2));
+
+    store.build("live", 3);
+    store.build_from(checkout, 4);
+    assert_eq!(store.version_in("live"), Some(3));
+    assert!(store.refusal("", "").contains("--images-from repo"));
+}
+
+#[test]
+fn a_deploy_notices_that_another_build_has_replaced_its_own() {
+    for (first, second) in [("live", "live"), ("repo", "repo"), ("repo", "clone")] {
+        let source = |project, checkout, revision| Source {
+            checkout,
+            revision,
+            ..named(project, Builder::Directory)
+        };
+        let mut store = Store::at(NEWEST);
+        store.build_from(source(first, "ann", "aaaaaaa"), 1);
+        assert_eq!(store.refusal("ann", "aaaaaaa"), "");
+        store.build_from(source(second, "bob", "bbbbbbb"), 2);
+        store.build_from(source(second, "cat", "ccccccc"), 3);
+
+        for (checkout, revision) in [("ann", ""), ("runner", "aaaaaaaa"), ("cat", "bbbbbbb")] {
+            assert!(store.refusal(checkout, revision).contains("of commit ccccccc"), "{checkout}");
+        }
+        for (checkout, revision) in
+            [("cat", "ddddddd"), ("ann", "ccccccc"), ("dan", "aaaaaaa-dirty")]
+        {
+            assert_eq!(store.refusal(checkout, revision), "", "{checkout}");
+        }
+
+        store.wait(STAGING_TIME);
+        assert_eq!(store.refusal("ann", "aaaaaaa"), "");
+    }
+}
+
+#[test]
+fn a_layer_without_a_size_becomes_the_stored_one() {
+    let mut store = Store::at(NEWEST);
+    store.push(NAME, 1).unwrap();
+    let mut partial = manifest("other", 2);
+    for layer in &mut partial.layers {
+        layer.size_bytes = 0;
+    }
+
+    complete_layers(store.0.state(), &mut partial);
+
+    assert_eq!(partial.layers, [blob(200), Blob { size_bytes: 0, ..blob(102) }]);
 }
 
 #[test]
@@ -157,6 +330,7 @@ fn a_copy_has_its_own_name_and_the_revision_of_the_original() {
         name: "live-web".to_owned(),
         source_project: "trial".to_owned(),
         source_reference: store.build("trial", 1),
+        checkout: String::new(),
     };
     let copy = builds::copy(&mut store.0, &request, &mut store.1).unwrap();
     assert_eq!(copy, manifest("live-web", 1).reference());

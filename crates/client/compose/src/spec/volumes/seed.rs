@@ -113,6 +113,15 @@ impl Seed {
         self.path.canonicalize().ok().filter(|path| path.is_dir())
     }
 
+    /// Returns whether a path of the project is content of the volume, whether it exists or not.
+    pub fn contains(&self, path: &Path) -> bool {
+        let source = self.path.canonicalize().unwrap_or_else(|_| self.path.clone());
+        path.strip_prefix(source).is_ok_and(|relative| {
+            !PLACEHOLDERS.iter().any(|name| relative.ends_with(name))
+                && !self.mount_points.iter().any(|point| relative.starts_with(point))
+        })
+    }
+
     /// Lists the files and links that belong in the volume.
     ///
     /// # Errors

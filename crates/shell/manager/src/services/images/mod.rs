@@ -247,13 +247,16 @@ impl ImageStore {
         let read = || -> Result<_, ArchiveError> {
             let mut archive = Archive::open(&spool.file)?;
             let image = archive.images()?.swap_remove(0);
-            Ok((archive.verify(&image, name)?, archive))
+            Ok((archive.verify_present(&image, name)?, archive))
         };
-        let (manifest, mut archive) = blocking(read).map_err(malformed)?;
+        let (mut manifest, mut archive) = blocking(read).map_err(malformed)?;
+        control::image::complete_layers(&self.store.state(), &mut manifest);
 
         // Store the blobs that this manager lacks.
         let mut chunk = vec![0; CHUNK_BYTES];
-        for blob in self.begin_push(&manifest)? {
+        let missing = self.begin_push(&manifest)?;
+        archive.require_blobs(&missing).map_err(malformed)?;
+        for blob in missing {
             let mut writer = blocking(|| files.writer(blob))?;
             let mut content = archive.content(blob).map_err(disk_error)?;
             while let length @ 1.. = blocking(|| content.read(&mut chunk)).map_err(disk_error)? {

@@ -17,12 +17,13 @@ use super::{ImageStore, Push, Pushed, locked};
 type Reply<T> = Result<Response<T>, Status>;
 
 /// Reads the manifest of a push, whose name is a tag.
-fn parse_push_manifest(sent: pb::ImageManifest) -> Result<Manifest, Status> {
+fn parse_push_manifest(state: &State, sent: pb::ImageManifest) -> Result<Manifest, Status> {
     let mut manifest = Manifest::try_from(sent).map_err(malformed)?;
     if manifest.name.contains('@') {
         return Err(malformed("the name of a pushed image cannot have a digest"));
     }
     manifest.name = types::image::short_name(&manifest.name);
+    image::complete_layers(state, &mut manifest);
     Ok(manifest)
 }
 
@@ -47,7 +48,8 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     type ReadStream = BoxStream<pb::BlobChunk>;
 
     async fn prepare(&self, request: Request<pb::ImageManifest>) -> Reply<pb::BlobList> {
-        let missing = self.begin_push(&parse_push_manifest(request.into_inner())?)?;
+        let manifest = parse_push_manifest(&self.store.state(), request.into_inner())?;
+        let missing = self.begin_push(&manifest)?;
         Ok(Response::new(missing.into_iter().collect()))
     }
 
@@ -71,7 +73,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     }
 
     async fn commit(&self, request: Request<pb::ImageManifest>) -> Reply<pb::CommitImageResponse> {
-        let manifest = parse_push_manifest(request.into_inner())?;
+        let manifest = parse_push_manifest(&self.store.state(), request.into_inner())?;
         let pushed = self.finish_push(manifest, Push::Plain(ImageKind::Tagged)).await?;
         Ok(self.committed("", pushed))
     }
@@ -80,12 +82,18 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
         &self,
         request: Request<pb::CommitImageAsRequest>,
     ) -> Reply<pb::CommitImageResponse> {
-        let pb::CommitImageAsRequest { manifest, project, revision } = request.into_inner();
-        let manifest = parse_push_manifest(manifest.unwrap_or_default())?;
+        let pb::CommitImageAsRequest { manifest, project, revision, checkout, builder } =
+            request.into_inner();
+        let manifest = parse_push_manifest(&self.store.state(), manifest.unwrap_or_default())?;
         let push = if project.is_empty() {
             Push::Explicit
         } else {
-            Push::Build(builds::Source { project: &project, revision: &revision })
+            Push::Build(builds::Source {
+                project: &project,
+                revision: &revision,
+                checkout: &checkout,
+                builder: types::image::Builder::from_name(&builder).unwrap_or_default(),
+            })
         };
 
         let pushed = self.finish_push(manifest, push).await?;
@@ -151,7 +159,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
     async fn find(&self, request: Request<pb::FindImageRequest>) -> Reply<pb::FindImageResponse> {
         let state = self.control.read().await?;
         let request = request.get_ref();
-        let mut found = meaning::find(&state, request);
+        let mut found = meaning::find(&state, request).map_err(super::error_status)?;
         if !found.reference.is_empty() {
             let is_exposed = || is_name_exposed(&state, &request.project, &found.reference);
             found.is_name_exposed = blocking_if_large(state.tasks().len(), is_exposed);
