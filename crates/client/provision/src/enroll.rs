@@ -298,23 +298,13 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     let values = Values {
         engine_labels: &engine_labels,
         advertise_addr: args.common.advertise_addr.as_deref().unwrap_or_default(),
-        manager_addr: &seed.addr,
         token: if is_manager { &tokens.manager } else { &tokens.worker },
         is_witness: args.witness,
         ..Values::default()
     };
 
     for (machine, steps) in machines.iter().zip(&plans) {
-        for step in steps {
-            machine.apply(step, &values).await?;
-            if *step == Step::CheckPorts && args.witness {
-                Box::pin(ports::check_witness(machine, &seed)).await?;
-            } else if *step == Step::CheckPorts {
-                Box::pin(ports::check(machine, &seed, args.manager)).await?;
-            }
-        }
-
-        let id = machine.wait(&values).await?.node;
+        let id = Box::pin(join(machine, steps, &seed, &values, is_manager)).await?;
         let node = finish(&client, machine, &id, &args.common).await?;
         if args.manager && node.role() != NodeRole::Manager {
             let name = node.name();
@@ -326,6 +316,33 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
         warn_if_two_managers(&client).await;
     }
     Ok(())
+}
+
+/// Takes the steps that join a machine, and returns the ID of its node.
+async fn join(
+    machine: &Machine,
+    steps: &[Step<'_>],
+    seed: &Seed,
+    values: &Values<'_>,
+    is_manager: bool,
+) -> Result<String> {
+    // Managers need each other's advertised addresses.
+    let manager_addr = if !is_manager && steps.contains(&Step::CheckPorts) {
+        ports::join_addr(machine, seed).await?
+    } else {
+        seed.addr.clone()
+    };
+    let values = Values { manager_addr: &manager_addr, ..*values };
+
+    for step in steps {
+        machine.apply(step, &values).await?;
+        if *step == Step::CheckPorts && values.is_witness {
+            Box::pin(ports::check_witness(machine, seed, &values)).await?;
+        } else if *step == Step::CheckPorts {
+            Box::pin(ports::check(machine, seed, &values, is_manager)).await?;
+        }
+    }
+    Ok(machine.wait(&values).await?.node)
 }
 
 async fn inspect_all(args: &AddArgs) -> Result<Vec<Machine>> {
@@ -357,12 +374,14 @@ async fn describe_seed(
         return Err(failed("the manager is not ready", "try again shortly"));
     };
 
-    let session = match endpoint {
-        Endpoint::Local(_) => Some(Session::local()),
-        Endpoint::Remote(remote) => match remote.url().parse() {
-            Ok(login) => Some(Session::open(&login).await?),
-            Err(_) => None,
-        },
+    let login: Option<Login> = match endpoint {
+        Endpoint::Local(_) => None,
+        Endpoint::Remote(remote) => remote.url().parse().ok(),
+    };
+    let session = match (endpoint, &login) {
+        (Endpoint::Local(_), _) => Some(Session::local()),
+        (Endpoint::Remote(_), Some(login)) => Some(Session::open(login).await?),
+        (Endpoint::Remote(_), None) => None,
     };
     let mut machine = None;
     if let Some(session) = session {
@@ -372,6 +391,7 @@ async fn describe_seed(
 
     Ok(Seed {
         addr: connected.addr.clone(),
+        login_host: login.map(|login| login.host().to_owned()),
         others: others.map(|member| member.addr.clone()).collect(),
         vxlan_port: if vxlan_port == 0 { VXLAN_PORT } else { vxlan_port },
         wireguard_port: None,

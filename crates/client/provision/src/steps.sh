@@ -288,6 +288,13 @@ step_deb() {
     apt_install "${flags[@]}" "$part"
 }
 
+# Reports the IPv4 address of a host name, if it has one.
+step_resolve() {
+    local host peer
+    take host
+    if read -r peer _ < <(getent ahostsv4 "$host"); then say peer "$peer"; fi
+}
+
 # Connects to a TCP port, and reports the IPv4 addresses of both ends.
 step_connect() {
     local host port peer
@@ -301,22 +308,29 @@ step_connect() {
 }
 
 # Waits for a probe that has passed the firewall. A counter also works where the port is in use.
+# Reports where the probe came from, which differs from the sender's address behind NAT.
 step_expect() {
-    local protocol port match table=swarmd_probe_$$
+    local protocol port match source table=swarmd_probe_$$
     take protocol port
     match='tcp flags syn'
     [ "$protocol" = tcp ] || match='@th,64,64 0x70726f62652d7377'
     # shellcheck disable=SC2064 # The name is local.
     trap "nft delete table ip $table" EXIT
     nft -f - <<<"table ip $table {
+        set sources { type ipv4_addr; flags dynamic; size 16; }
         chain input {
             type filter hook input priority 1000;
-            $protocol dport $port $match counter
+            $protocol dport $port $match counter add @sources { ip saddr }
         }
     }" || exit 1
     SECONDS=0
     while ((SECONDS < 15)); do
-        if nft list table ip "$table" | grep -q 'packets [1-9]'; then say arrived; return; fi
+        if nft list table ip "$table" | grep -q 'packets [1-9]'; then
+            say arrived
+            source=$(nft list set ip "$table" sources | sed -n 's/.*elements = { \([0-9.]*\).*/\1/p')
+            say source "$source"
+            return
+        fi
         sleep 0.1
     done
 }
