@@ -250,10 +250,12 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
     let settings = status.settings.clone().unwrap_or_default();
     let row = |proxy: &ProxyStatus| -> Value {
         let ports = format!("{}, {}", settings.http_port, settings.https_port);
+        // A proxy that works has a problem only if other nodes cannot reach it.
+        let is_unreachable = proxy.state == "ready" && !proxy.problems.is_empty();
         json!({
             "ID": proxy.node,
             "Ports": if proxy.entry { ports } else { String::new() },
-            "State": proxy.state,
+            "State": if is_unreachable { "unreachable" } else { &proxy.state },
             "Problem": proxy.problems.join("; "),
         })
     };

@@ -41,6 +41,16 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
         writeln!(out, "to add a manager: swarmd join --token {manager} --detach {addr}")?;
     }
 
+    if !ready.unreached_managers.is_empty() {
+        writeln!(
+            out,
+            "warning: this node cannot reach the managers at the addresses that they advertise \
+             ({}), so it keeps using the address at which it joined\n\
+             hint: restart each manager with an --advertise-addr that all nodes reach",
+            ready.unreached_managers.join(", ")
+        )?;
+    }
+
     if let Some(key) = &ready.unlock_key {
         let key = key.expose_text();
         writeln!(

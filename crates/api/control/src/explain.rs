@@ -241,7 +241,7 @@ fn describe_ranking(ranked: &scheduling::Ranked, strategy: Strategy) -> String {
     let mut parts: Vec<String> =
         ranked.branches.iter().map(|(name, tasks)| format!("{tasks} in branch {name:?}")).collect();
     if ranked.is_avoided {
-        parts.push("impaired or short of disk space".to_owned());
+        parts.push("impaired, short of disk space or unreachable".to_owned());
     }
     if !ranked.missed.is_empty() {
         parts.push(format!("does not fulfil {}", ranked.missed.join(", ")));

@@ -27,5 +27,6 @@ pub mod replication;
 mod shortfall;
 mod sick_nodes;
 mod stack_summaries;
+mod unreached_nodes;
 pub mod usage;
 pub mod webhook;

@@ -55,6 +55,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     problems.extend(managers.observed.iter().cloned());
     problems.extend(of_nodes(state));
     problems.extend(super::sick_nodes::problems(state, &census, now));
+    problems.extend(super::unreached_nodes::problems(state));
     problems.extend(of_encryption(state));
     problems.retain(|problem| !reboots::is_expected(state, problem));
     problems.extend(reboots::problems(state, now));

@@ -20,6 +20,7 @@ mod lease;
 mod monitor;
 mod notes;
 mod order;
+mod reachability;
 pub mod retention;
 mod rollback;
 mod routes;

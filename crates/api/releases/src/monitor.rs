@@ -16,6 +16,7 @@ use wire::swarm::v1 as pb;
 use wire::swarm::v1::service_progress::Phase;
 
 use super::checks::CheckDeadlines;
+use super::reachability::Reachability;
 
 /// The opening of the error of a service whose tasks are restarted again and again.
 pub const CRASH_LOOP: &str = "its tasks keep ending";
@@ -58,6 +59,7 @@ pub(super) struct Monitor {
     /// How often a task of each slot has exited or turned unhealthy since the service converged.
     relapses: BTreeMap<SlotKey, usize>,
     pub check_deadlines: CheckDeadlines,
+    pub reachability: Reachability,
 }
 
 /// Identifies a replica by its slot or, in a global service, by its node.
@@ -78,6 +80,7 @@ impl Monitor {
             attempts: BTreeMap::new(),
             relapses: BTreeMap::new(),
             check_deadlines: CheckDeadlines::default(),
+            reachability: Reachability::default(),
         }
     }
 

@@ -71,7 +71,7 @@ impl Watch {
 
     pub(super) fn observe(&mut self, change: &Change) {
         let mut is_relevant = match change {
-            Change::Service(_) | Change::Node(_) => true,
+            Change::Service(_) | Change::Node(_) | Change::Proxy(_) => true,
             // Copying data takes as long as its size requires, and has its own deadlines.
             Change::Operation(diff) if diff.latest().release().is_some() => {
                 self.idle_since = None;
@@ -147,7 +147,13 @@ impl Watch {
         self.wake_at = self
             .monitors
             .values()
-            .flat_map(|monitor| [monitor.stable_at(), monitor.check_deadlines.earliest()])
+            .flat_map(|monitor| {
+                [
+                    monitor.stable_at(),
+                    monitor.check_deadlines.earliest(),
+                    monitor.reachability.wake_at,
+                ]
+            })
             .flatten()
             .chain(stall_deadline)
             .chain([grace_end])
@@ -202,8 +208,11 @@ impl Watch {
 
             let verdict = if member.state == MemberState::Deployed {
                 monitor.judge_again(view, service, now, is_excused)
-            } else {
+            } else if is_rollback || is_unchanged {
                 monitor.judge(view, service, now)
+            } else {
+                let verdict = monitor.judge(view, service, now);
+                monitor.reachability.revise(verdict, view, service, now)
             };
             if matches!(verdict, Verdict::Starting | Verdict::Ready) {
                 converging.push(Converging { key, service });

@@ -92,6 +92,13 @@ pub enum Input {
     },
     /// The managers of the cluster changed.
     Managers(Arc<[Manager]>),
+    /// The address of a node has changed, although its session continues.
+    Moved {
+        /// The node.
+        node: NodeId,
+        /// See [`OpenSession::addr`].
+        addr: String,
+    },
     /// The full set of nodes whose managers do not respond to the leader. Their agents run on the
     /// same machines, so after a leader change they get only one grace period.
     Silent(BTreeSet<NodeId>),

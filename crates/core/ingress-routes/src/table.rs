@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 use types::route::middleware::{URL, value_of};
@@ -36,6 +36,15 @@ pub struct Peer {
     pub fingerprint: String,
     /// Whether it may send requests to other proxies.
     pub is_entry: bool,
+    /// More addresses that may lead to it. Its fingerprint tells whether one does.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_addresses: Vec<SocketAddr>,
+    /// Its node's address inside WireGuard, if it also accepts requests there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel_address: Option<Ipv4Addr>,
+    /// Whether it should answer. Entry proxies check such a proxy, and report it if it does not.
+    #[serde(default)]
+    pub is_expected: bool,
 }
 
 /// A routed task of this node.

@@ -13,6 +13,7 @@ pub mod credentials;
 pub mod delivery;
 pub mod maintenance;
 mod protection;
+pub mod reach;
 pub mod route_files;
 pub mod rule_keys;
 pub mod served;

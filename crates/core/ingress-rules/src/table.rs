@@ -5,7 +5,6 @@
 //! after each change for which [`is_affected_by`] holds. See `design/ingress.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 
 use cluster_state::{Change, Diff, State};
 use ingress_entry::eligibility::is_entry;
@@ -22,7 +21,8 @@ use types::{NodeId, SecretBytes, Service, ServiceId, ServiceMode, ServiceSpec, T
 
 use super::served::{self, Served};
 use super::{
-    all_routes, auth_service, console, hosts, maintenance, route_files, server_urls, traefik_specs,
+    all_routes, auth_service, console, hosts, maintenance, reach, route_files, server_urls,
+    traefik_specs,
 };
 
 /// Whether a change may alter a routing table. `routed` lists the services that had routes before
@@ -102,16 +102,7 @@ fn endpoints(state: &State, service: ServiceId) -> impl Iterator<Item = &Task> {
 fn peers(state: &State, ingress: &Ingress) -> BTreeMap<String, Peer> {
     let peers = state.proxies().iter().filter_map(|proxy| {
         let node = state.nodes().get(proxy.id)?;
-        let reported_ip = Some(proxy.address.ip()).filter(|ip| !ip.is_unspecified());
-        let peer = Peer {
-            address: SocketAddr::new(
-                reported_ip.or_else(|| node.status.ip())?,
-                proxy.address.port(),
-            ),
-            fingerprint: proxy.fingerprint.clone(),
-            is_entry: is_entry(ingress, node),
-        };
-        Some((node.id.to_string(), peer))
+        Some((node.id.to_string(), reach::peer(ingress, node, proxy)?))
     });
     peers.collect()
 }

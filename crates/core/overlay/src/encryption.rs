@@ -31,7 +31,7 @@ pub enum TunnelUsers {
 }
 
 /// A node that runs WireGuard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
     /// The node's public key. No other key is accepted from the node.
     pub key: PublicKey,
@@ -39,6 +39,10 @@ pub struct Peer {
     pub address: Ipv4Addr,
     /// The address at which the node is reached, unless it is behind NAT.
     pub endpoint: Option<IpAddr>,
+    /// Its other [candidates](Node::candidate_ips), which are tried while it does not answer.
+    pub other_endpoints: Vec<IpAddr>,
+    /// See [`Node::is_behind_nat`].
+    pub is_behind_nat: bool,
     /// Whether it is expected to answer.
     pub is_up: bool,
     /// Whether its key is due for rotation.
@@ -135,11 +139,16 @@ impl Peer {
     pub fn of(node: &Node, view: &State) -> Option<Self> {
         let tunnel = node.data_path.tunnel.as_ref()?;
         let generation = view.cluster().map_or(0, |c| c.traffic_key_generation);
-        let endpoint = node.data_path_ip();
+        let endpoint = node.data_path_ip().filter(|ip| !ip.is_loopback());
+        let mut other_endpoints = node.candidate_ips();
+        other_endpoints.retain(|ip| Some(*ip) != endpoint);
+
         Some(Self {
             key: tunnel.key,
             address: tunnel.address,
-            endpoint: endpoint.filter(|ip| !ip.is_loopback()),
+            endpoint,
+            other_endpoints,
+            is_behind_nat: node.is_behind_nat(),
             is_up: node.status.state != NodeState::Down,
             is_key_due: tunnel.generation < generation,
         })

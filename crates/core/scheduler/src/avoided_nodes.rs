@@ -1,44 +1,76 @@
-//! Tracks the nodes that are impaired or whose disks are almost full. They get a task only if no
-//! other node fits.
+//! Tracks the nodes that get a task only if no other node fits: those that are impaired or whose
+//! disks are almost full and, for a task with routes, those that entry nodes cannot reach.
 
 use std::collections::BTreeSet;
 
 use cluster_state::{Change, State};
 use types::NodeId;
 
+use crate::requirements::Requirements;
+use crate::unreached_nodes;
+
 /// A cache of [`State::is_avoided`], so that a plan need not visit every node.
 #[derive(Debug, Default)]
 pub(crate) struct AvoidedNodes {
     nodes: BTreeSet<NodeId>,
+    /// `nodes`, and the unreached ones.
+    nodes_for_routes: BTreeSet<NodeId>,
+    /// The nodes that report unreached ones. While there are none, no plan looks for those.
+    reporters: BTreeSet<NodeId>,
     changed: BTreeSet<NodeId>,
 }
 
 impl AvoidedNodes {
     pub(crate) fn new(view: &State) -> Self {
-        let avoided = view.nodes().iter().filter(|node| view.is_avoided(node));
-        Self { nodes: avoided.map(|node| node.id).collect(), changed: BTreeSet::new() }
+        let all = view.nodes().iter().map(|node| node.id);
+        let mut avoided = Self { changed: all.collect(), ..Self::default() };
+        avoided.refresh(view);
+        avoided
     }
 
     pub(crate) fn observe(&mut self, change: &Change) {
         match change {
             Change::Node(diff) => _ = self.changed.insert(diff.latest().id),
             Change::Inventory(diff) => _ = self.changed.insert(diff.latest().id),
+            Change::Proxy(diff) => _ = self.changed.insert(diff.latest().id),
             _ => {}
         }
     }
 
     /// Applies the observed changes.
     pub(crate) fn refresh(&mut self, view: &State) {
+        if self.changed.is_empty() {
+            return;
+        }
+
         for id in std::mem::take(&mut self.changed) {
-            if view.nodes().get(id).is_some_and(|node| view.is_avoided(node)) {
-                self.nodes.insert(id);
-            } else {
-                self.nodes.remove(&id);
-            }
+            let node = view.nodes().get(id);
+            let is_reporter = node.is_some_and(|node| node.unreached_proxies().next().is_some());
+            set_membership(&mut self.nodes, id, node.is_some_and(|node| view.is_avoided(node)));
+            set_membership(&mut self.reporters, id, is_reporter);
+        }
+
+        self.nodes_for_routes.clone_from(&self.nodes);
+        if !self.reporters.is_empty() {
+            self.nodes_for_routes.extend(unreached_nodes::find(view));
         }
     }
 
-    pub(crate) fn nodes(&self) -> &BTreeSet<NodeId> {
-        &self.nodes
+    /// Returns whether no task avoids any node.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.nodes_for_routes.is_empty()
+    }
+
+    /// Returns the nodes that a task with these requirements avoids.
+    pub(crate) fn nodes(&self, requirements: &Requirements) -> &BTreeSet<NodeId> {
+        if requirements.has_routes() { &self.nodes_for_routes } else { &self.nodes }
+    }
+}
+
+fn set_membership(nodes: &mut BTreeSet<NodeId>, node: NodeId, is_member: bool) {
+    if is_member {
+        nodes.insert(node);
+    } else {
+        nodes.remove(&node);
     }
 }

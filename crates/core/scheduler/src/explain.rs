@@ -4,7 +4,7 @@
 //! This is a pure function of the cluster state. It uses the scheduler's filters, and reads only
 //! the tasks of nodes that pass the node filters. See "Explanations" in `design/scheduling.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use constraint::{affinity, images};
@@ -232,6 +232,8 @@ struct Explainer<'a> {
     image: Option<String>,
     /// The number of the service's other active tasks in each branch of the placement preferences.
     branches: BTreeMap<Vec<String>, u64>,
+    /// The nodes that the task avoids because of its routes.
+    unreached: BTreeSet<NodeId>,
     suitable: Vec<(Score, Ranked)>,
 }
 
@@ -273,6 +275,7 @@ impl<'a> Explainer<'a> {
         Self {
             constraints: filter::parse_constraints(&requirements),
             binding: pinning::binding(view, task),
+            unreached: crate::unreached_nodes::avoided_by(&requirements, view),
             view,
             task,
             requirements,
@@ -348,7 +351,7 @@ impl<'a> Explainer<'a> {
                 .map(|image| images::held(node).any(|held| held == image)),
             service_tasks,
             tasks: usage.active,
-            is_avoided: self.view.is_avoided(node),
+            is_avoided: self.view.is_avoided(node) || self.unreached.contains(&node.id),
         };
 
         let rank = Rank {

@@ -12,6 +12,7 @@ use volume_claims::{Binding, Group, VolumeConflict};
 
 use crate::filter::{self, Constraints, Filter};
 use crate::requirements::{Load, Requirements};
+use crate::unreached_nodes;
 use crate::usage::NodeUsage;
 
 /// Why a group has no node.
@@ -89,7 +90,7 @@ pub fn rejection_on(group: &Group, node: &Node) -> Option<Rejection> {
 /// Whether a node has the resources for all tasks of a group, beside those of other services.
 pub fn has_room(view: &State, group: &Group, node: &Node) -> bool {
     let members: Vec<_> = group.members().map(Member::new).collect();
-    !Planner::new(view).rank(group, &members, node).is_full
+    !Planner::new(view).rank(group, &members, node, &BTreeSet::new()).is_full
 }
 
 /// Returns the nodes that can run every member.
@@ -161,8 +162,12 @@ impl<'a> Planner<'a> {
             return rejected.map_or(Ok(id), |why| Err(Impossible::Home(home, why)));
         }
 
+        let has_routes = members.iter().any(|member| member.requirements.has_routes());
+        let unreached = if has_routes { unreached_nodes::find(view) } else { BTreeSet::new() };
+
         let nodes = common.iter().filter_map(|id| view.nodes().get(*id));
-        let Some(best) = nodes.min_by_key(|node| self.rank(group, &members, node)) else {
+        let Some(best) = nodes.min_by_key(|node| self.rank(group, &members, node, &unreached))
+        else {
             let rejections = view.nodes().iter().filter_map(|node| first_rejection(&members, node));
             return Err(Impossible::NoNode(rejections.collect()));
         };
@@ -171,7 +176,13 @@ impl<'a> Planner<'a> {
         Ok(best.id)
     }
 
-    fn rank(&self, group: &Group, members: &[Member<'_>], node: &Node) -> NodeRank {
+    fn rank(
+        &self,
+        group: &Group,
+        members: &[Member<'_>],
+        node: &Node,
+        unreached: &BTreeSet<NodeId>,
+    ) -> NodeRank {
         let is_member =
             |task: &Task| members.iter().any(|member| member.task.service_id == task.service_id);
         let on_node = self.view.tasks().on_node(node.id).map(|task| &**task);
@@ -192,7 +203,7 @@ impl<'a> Planner<'a> {
         NodeRank {
             is_unavailable: !node.accepts_tasks(),
             is_full,
-            is_avoided: self.view.is_avoided(node),
+            is_avoided: self.view.is_avoided(node) || unreached.contains(&node.id),
             misses,
             tasks,
         }

@@ -38,6 +38,7 @@ mod requirements;
 mod resolved_affinities;
 mod scheduler;
 mod spread;
+mod unreached_nodes;
 mod usage;
 
 #[cfg(test)]

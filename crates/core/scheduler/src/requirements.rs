@@ -116,6 +116,11 @@ impl Requirements {
         self.max_replicas == 0 || replicas < self.max_replicas
     }
 
+    /// Whether the ingress sends requests to the task.
+    pub(crate) fn has_routes(&self) -> bool {
+        self.plugins.contains(&Capability::Routes.into())
+    }
+
     /// Returns the GPUs that the task requests.
     pub(crate) fn gpus(&self) -> Option<&Gpus> {
         self.run.as_ref()?.gpus.as_ref()

@@ -671,7 +671,7 @@ impl Scheduler {
     /// Places the tasks of a group in order until one does not fit. Returns the number placed.
     fn place_tasks(&mut self, key: GroupKey, tasks: &[TaskId], cycle: &mut Cycle) -> usize {
         let mut placed = 0;
-        if !self.avoided.nodes().is_empty() {
+        if !self.avoided.is_empty() {
             placed = self.place_among(Nodes::NotAvoided, key, tasks, cycle);
             if placed == tasks.len() {
                 return placed;
@@ -694,6 +694,7 @@ impl Scheduler {
             return 0;
         };
 
+        let avoided = self.avoided.nodes(&class.requirements);
         let mut search = Search {
             view: cycle.view,
             key,
@@ -706,7 +707,7 @@ impl Scheduler {
         };
         let mut tree = match nodes {
             Nodes::All => search.build_tree(&mut self.index, tasks.len()),
-            Nodes::NotAvoided => search.build_tree_without(&self.index, self.avoided.nodes()),
+            Nodes::NotAvoided => search.build_tree_without(&self.index, avoided),
         };
 
         for (placed, id) in tasks.iter().enumerate() {

@@ -76,6 +76,8 @@ table! {
         Routes => (INGRESS, "routes"),
         /// Its proxy knows the keys of [`crate::route::Route::is_extended`].
         ExtendedRoutes => (INGRESS, "middleware"),
+        /// Its proxy reaches other proxies through WireGuard, and is reached there.
+        TunneledHop => (INGRESS, "tunnel"),
         /// It fetches stored images.
         StoredImages => (IMAGE, "cluster-store"),
         /// It accepts standalone containers and engine requests.
@@ -268,7 +270,7 @@ mod tests {
     use super::*;
 
     /// The entries that releases have stored and sent. Never change one.
-    const RELEASED: [(Capability, &str, &str); 19] = [
+    const RELEASED: [(Capability, &str, &str); 20] = [
         (Capability::OverlayNetworks, "Network", "swarmd"),
         (Capability::Encryption, "Network", "swarmd-wireguard"),
         (Capability::InterfaceSysctls, "Network", "swarmd-interface-sysctls"),
@@ -278,6 +280,7 @@ mod tests {
         (Capability::BlockedMesh, "Network", "swarmd-mesh-blocked"),
         (Capability::Routes, "Ingress", "routes"),
         (Capability::ExtendedRoutes, "Ingress", "middleware"),
+        (Capability::TunneledHop, "Ingress", "tunnel"),
         (Capability::StoredImages, "Image", "cluster-store"),
         (Capability::Standalone, "Runtime", "standalone"),
         (Capability::OneOffCommands, "Runtime", "one-off"),

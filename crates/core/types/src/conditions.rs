@@ -3,6 +3,8 @@
 //! [`EngineLabel`] declares the labels, and [`NodeConditions`] reads them. They stay in one map
 //! with the operator's own labels, because constraints and filters match both by their keys.
 
+use std::net::IpAddr;
+
 use crate::node::{EngineDescription, Node};
 use crate::{Labels, NodeId, Subnet};
 
@@ -15,7 +17,10 @@ pub const IMAGES_BYTES_MAX: usize = 2 << 10;
 /// The maximum number of routes that a node reports. Every manager stores them for every node.
 pub const ROUTES_MAX: usize = 32;
 
-/// The maximum number of silent peers that a node reports.
+/// The maximum number of advertised addresses that a node reports. A host name may have several.
+pub const ADVERTISED_MAX: usize = 4;
+
+/// The maximum number of silent peers, and of unreached proxies, that a node reports.
 pub const SILENT_PEERS_MAX: usize = 64;
 
 /// An engine label that swarmd sets. Stock engines set none.
@@ -37,6 +42,10 @@ pub enum EngineLabel {
     SealedSubnet,
     /// The MTU of the link that carries the traffic of the node's tasks.
     LinkMtu,
+    /// The IP addresses of the node's `--advertise-addr`, separated by spaces.
+    AdvertisedAddresses,
+    /// The IDs of the nodes whose proxies this entry node cannot reach, separated by spaces.
+    UnreachedProxies,
     /// Present on nodes that answer probes of the UDP port between nodes.
     AnswersProbes,
     /// The IDs of the nodes that do not answer this node's probes, separated by spaces.
@@ -86,6 +95,8 @@ impl EngineLabel {
             Self::GatewaySubnet => "swarm.gateway-subnet",
             Self::SealedSubnet => "swarm.sealed-subnet",
             Self::LinkMtu => "swarm.link-mtu",
+            Self::AdvertisedAddresses => "swarm.advertised-addresses",
+            Self::UnreachedProxies => "swarm.unreached-proxies",
             Self::AnswersProbes => "swarm.network-probes",
             Self::SilentPeers => "swarm.silent-peers",
             Self::NetworkProblem => "swarm.network-trouble",
@@ -143,6 +154,18 @@ impl<'a> NodeConditions<'a> {
     /// See [`EngineLabel::LinkMtu`]. Nodes before 0.4.0 report none.
     pub fn link_mtu(self) -> Option<u16> {
         self.get(EngineLabel::LinkMtu)?.parse().ok()
+    }
+
+    /// See [`EngineLabel::AdvertisedAddresses`]. Nodes before 0.7.0 report none.
+    pub fn advertised_addresses(self) -> impl Iterator<Item = IpAddr> {
+        let addresses = self.get(EngineLabel::AdvertisedAddresses).unwrap_or_default();
+        addresses.split_whitespace().take(ADVERTISED_MAX).filter_map(|text| text.parse().ok())
+    }
+
+    /// See [`EngineLabel::UnreachedProxies`]. Nodes before 0.7.0 report none.
+    pub fn unreached_proxies(self) -> impl Iterator<Item = NodeId> {
+        let nodes = self.get(EngineLabel::UnreachedProxies).unwrap_or_default();
+        nodes.split_whitespace().take(SILENT_PEERS_MAX).filter_map(|id| id.parse().ok())
     }
 
     /// See [`EngineLabel::AnswersProbes`].

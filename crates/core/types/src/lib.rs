@@ -42,6 +42,7 @@ pub mod naming;
 pub mod network;
 pub mod network_identity;
 pub mod node;
+pub mod node_addresses;
 pub mod one_off;
 pub mod options;
 pub mod pinned_tag;

@@ -69,6 +69,7 @@ pub struct Agent {
     state: watch::Receiver<AgentState>,
     channel: watch::Receiver<Option<Channel>>,
     reconnect: Arc<Notify>,
+    amendment_changed: Arc<Notify>,
     departure: Departure,
     event_loop: mpsc::Sender<Message>,
     stop: CancellationToken,
@@ -124,6 +125,7 @@ impl Agent {
         let (tasks_changed_sender, tasks_changed) = watch::channel(());
         let stop = CancellationToken::new();
         let reconnect = Arc::new(Notify::new());
+        let amendment_changed = Arc::new(Notify::new());
         let logs = LogShipper::start(&config, &worker, channel.clone(), traffic.as_deref(), &stop);
 
         let event_loop = EventLoop {
@@ -166,6 +168,7 @@ impl Agent {
             state: state_sender,
             channel: channel_sender,
             reconnect: reconnect.clone(),
+            amendment_changed: amendment_changed.clone(),
             stop: stop.clone(),
         };
         let sessions = run_until_departure(sessions, departure.begun.clone());
@@ -177,6 +180,7 @@ impl Agent {
             state,
             channel,
             reconnect,
+            amendment_changed,
             departure,
             event_loop: inbox_sender,
             stop,
@@ -208,6 +212,12 @@ impl Agent {
     /// Returns a handle for announcing that the machine is shutting down.
     pub fn departure(&self) -> Departure {
         self.departure.clone()
+    }
+
+    /// Returns the signal that [`Config::amend`] has news. After `notify_one`, the agent describes
+    /// its node without waiting for the next period.
+    pub fn amendment_changed(&self) -> Arc<Notify> {
+        self.amendment_changed.clone()
     }
 
     /// Ends the current session, if any, and opens a new one, for example to use a new certificate.

@@ -139,6 +139,7 @@ pub(crate) struct Session<'a> {
     pub(crate) generation: u64,
     pub(crate) executor: &'a dyn Executor,
     pub(crate) amend: &'a (dyn Fn(&mut NodeDescription) + Send + Sync),
+    pub(crate) amendment_changed: &'a Notify,
     pub(crate) event_loop: &'a mpsc::Sender<Message>,
     pub(crate) facts: &'a watch::Sender<Option<SessionFacts>>,
 }
@@ -329,12 +330,19 @@ impl Session<'_> {
         // Refresh immediately, because the cached description may be from an earlier session.
         let mut pause = Duration::ZERO;
         loop {
-            match self.executor.engine() {
-                Some(engine) => {
-                    drop(tokio::time::timeout(pause, engine.description_changed()).await)
+            let engine_changed = async {
+                match self.executor.engine() {
+                    Some(engine) => engine.description_changed().await,
+                    None => std::future::pending().await,
                 }
-                None => sleep(pause).await,
+            };
+            tokio::select! {
+                biased;
+                () = engine_changed => {}
+                () = self.amendment_changed.notified() => {}
+                () = sleep(pause) => {}
             }
+
             pause = match cache.refresh(self.executor, self.amend).await {
                 Ok(()) => DESCRIBE_PERIOD,
                 Err(reason) if cache.is_stale() => return SessionError::Executor(reason),

@@ -74,6 +74,7 @@ pub(crate) struct SessionLoop {
     pub(crate) state: watch::Sender<AgentState>,
     pub(crate) channel: watch::Sender<Option<Channel>>,
     pub(crate) reconnect: Arc<Notify>,
+    pub(crate) amendment_changed: Arc<Notify>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -308,6 +309,7 @@ impl SessionLoop {
             generation,
             executor: self.executor.as_ref(),
             amend: self.amend.as_ref(),
+            amendment_changed: &self.amendment_changed,
             event_loop: &self.event_loop,
             facts: &self.facts,
         };

@@ -174,6 +174,11 @@ impl Namespace {
         self.0.file_name().and_then(|name| name.to_str()).unwrap_or_default()
     }
 
+    /// The file through which another process can enter it.
+    pub(crate) fn into_path(self) -> PathBuf {
+        self.0
+    }
+
     /// Whether the namespace exists.
     pub(crate) fn exists(&self) -> bool {
         self.0.exists()

@@ -14,7 +14,8 @@
 //! `design/networks.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ use crate::changes::ChangeWatch;
 use crate::firewall::{self, Firewall};
 use crate::mesh::{self, DesiredMesh, Gateway};
 use crate::mtu::{self, Link};
-use crate::namespace::{CommandError, on_own_thread};
+use crate::namespace::{CommandError, on_own_thread, wireguard_namespace};
 use crate::ports::{AppliedNetworks, Ports};
 use crate::probe::{self, Peers, Prober};
 use crate::problems::{self, Problems, Topic};
@@ -96,6 +97,21 @@ impl LazyPlane {
     /// Returns the latest network state from the managers.
     pub fn attached(&self) -> Option<NodeNetworks> {
         self.get()?.desired.borrow().clone()
+    }
+
+    /// Names addresses at which this node has reached other nodes by other means. WireGuard tries
+    /// them if a peer does not answer. Does nothing unless the plane runs.
+    pub fn set_proven_addresses(&self, addresses: BTreeMap<NodeId, IpAddr>) {
+        if let Some(plane) = self.get() {
+            plane.wireguard.set_proven_addresses(addresses);
+        }
+    }
+
+    /// Returns the network namespace of WireGuard, if the plane runs and has created it. A socket
+    /// that is opened there reaches the other nodes at their addresses inside WireGuard.
+    pub fn tunnel_namespace(&self) -> Option<PathBuf> {
+        let namespace = wireguard_namespace();
+        (self.get().is_some() && namespace.exists()).then(|| namespace.into_path())
     }
 
     /// Names the nodes with which this one replicates volumes. An empty set removes the link to

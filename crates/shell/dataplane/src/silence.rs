@@ -64,6 +64,11 @@ impl Silence {
         self.report_changed.notified().await;
     }
 
+    /// Returns the peers that have missed several probes through WireGuard.
+    pub(crate) fn encrypted(&self) -> BTreeSet<NodeId> {
+        self.paths.borrow().encrypted.keys().copied().collect()
+    }
+
     /// Returns the peers that the node reports to the leader.
     pub(crate) fn lasting(&self) -> BTreeSet<NodeId> {
         let paths = self.paths.borrow();

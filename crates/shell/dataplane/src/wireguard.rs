@@ -5,20 +5,22 @@
 //! happens to the interface, the routes or the firewall of the machine.
 //!
 //! [`maintain`] configures the interface and reports its public key, and [`probe_peers`] finds out
-//! which peers answer. To rotate its key, a node first reports the next one, and switches to it
-//! once the managers have published it to the peers. See `design/networks.md`.
+//! which peers answer. [`search`] tries the other addresses of those that do not. To rotate its
+//! key, a node first reports the next one, and switches to it once the managers have published it
+//! to the peers. See `design/networks.md`.
 
 mod device;
 mod keys;
 mod peers;
+mod search;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use overlay::{Encryption, KeyStep, NodeNetworks};
+use overlay::{Encryption, KeyStep, NodeNetworks, Peer};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -28,7 +30,8 @@ use types::data_path::{TrafficEncryption, TunnelReport};
 pub(crate) use self::device::remove_all;
 pub use self::device::{USERSPACE_LAUNCHER, check_wireguard, run_userspace_wireguard};
 use self::keys::KeyPair;
-use self::peers::{Endpoints, Handshakes};
+use self::peers::{Configured, Endpoints, Handshakes};
+use self::search::{Observation, Searches};
 use crate::changes::ChangeWatch;
 use crate::namespace::{CommandError, on_own_thread, wireguard_namespace};
 use crate::probe::Prober;
@@ -59,6 +62,8 @@ pub(crate) struct Status {
     /// Whether the first check has run. Before it, an earlier process's interface may be in use.
     is_known: AtomicBool,
     can_encrypt: AtomicBool,
+    /// Addresses at which this node has reached other nodes by other means.
+    proven_addresses: watch::Sender<BTreeMap<NodeId, IpAddr>>,
 }
 
 impl Status {
@@ -67,7 +72,12 @@ impl Status {
             report: watch::Sender::new(None),
             is_known: AtomicBool::new(false),
             can_encrypt: on_own_thread(check_wireguard).await.is_ok().into(),
+            proven_addresses: watch::Sender::default(),
         })
+    }
+
+    pub(crate) fn set_proven_addresses(&self, addresses: BTreeMap<NodeId, IpAddr>) {
+        self.proven_addresses.send_replace(addresses);
     }
 
     pub(crate) fn report(&self) -> Option<watch::Receiver<Option<TunnelReport>>> {
@@ -95,7 +105,7 @@ pub(crate) async fn run(
 ) {
     let (answers, answering) = watch::channel(Vec::new());
     tokio::join!(
-        maintain(desired.clone(), answering, &status, &problems, &stop),
+        maintain(desired.clone(), answering, &status, &problems, &silence, &stop),
         stop.run_until_cancelled(probe_peers(desired, answers, &problems, &silence)),
     );
 }
@@ -135,6 +145,7 @@ async fn maintain(
     mut answering: watch::Receiver<Vec<NodeId>>,
     status: &Status,
     problems: &Problems,
+    silence: &Silence,
     stop: &CancellationToken,
 ) {
     let mut interface = Interface::default();
@@ -144,7 +155,12 @@ async fn maintain(
         let answered = answering.borrow_and_update().clone();
         let is_proven = applied.as_ref().is_some_and(|wanted| wanted.is_proven_by(&answered));
         if let Some(wanted) = &applied {
-            interface.reconcile(wanted, answered, status, problems).await;
+            let findings = Findings {
+                answering: answered,
+                silent: silence.encrypted(),
+                proven_addresses: status.proven_addresses.borrow().clone(),
+            };
+            interface.reconcile(wanted, findings, status, problems).await;
         }
 
         let pause = if interface.key_switch.is_some() { HANDSHAKE_TIMEOUT } else { CHECK_PERIOD };
@@ -170,6 +186,15 @@ async fn maintain(
     }
 }
 
+/// What this node has found out about its peers.
+struct Findings {
+    /// The peers that have answered their last probe.
+    answering: Vec<NodeId>,
+    /// The peers that have missed several probes in a row.
+    silent: BTreeSet<NodeId>,
+    proven_addresses: BTreeMap<NodeId, IpAddr>,
+}
+
 /// What this process remembers of the interface. Private keys are only here and in the interface.
 #[derive(Default)]
 struct Interface {
@@ -177,6 +202,7 @@ struct Interface {
     key: Option<KeyPair>,
     next_key: Option<KeyPair>,
     endpoints: Endpoints,
+    searches: Searches,
     /// The last change of the key, until the handshakes after it are checked.
     key_switch: Option<KeySwitch>,
     is_removed: bool,
@@ -194,12 +220,12 @@ impl Interface {
     async fn reconcile(
         &mut self,
         wanted: &DesiredInterface,
-        answering: Vec<NodeId>,
+        findings: Findings,
         status: &Status,
         problems: &Problems,
     ) {
         if let Some(encryption) = &wanted.encryption {
-            let report = self.apply(wanted.node, encryption, answering).await;
+            let report = self.apply(wanted.node, encryption, findings).await;
             self.is_settled =
                 self.key_switch.is_none() && report.as_ref().is_ok_and(|report| !report.is_pending);
             status.can_encrypt.store(report.is_ok(), Ordering::Relaxed);
@@ -233,7 +259,7 @@ impl Interface {
         &mut self,
         node: NodeId,
         encryption: &Encryption,
-        answering: Vec<NodeId>,
+        findings: Findings,
     ) -> Result<TunnelReport, CommandError> {
         self.is_removed = false;
         let port = encryption.settings.port;
@@ -249,8 +275,17 @@ impl Interface {
             device::update_peers(removals).await?;
         }
 
-        let others: Vec<_> =
-            encryption.peers.iter().filter(|(id, _)| **id != node).map(|(_, peer)| *peer).collect();
+        let removals = self.try_other_endpoints(&mut config.peers, encryption, &findings);
+        if !removals.is_empty() {
+            device::update_peers(removals).await?;
+        }
+
+        let others: Vec<_> = encryption
+            .peers
+            .iter()
+            .filter(|(id, _)| **id != node)
+            .map(|(_, peer)| peer.clone())
+            .collect();
         device::update_peers(peers::changes(&config.peers, &self.endpoints, &others, port)).await?;
         self.endpoints = peers::endpoints(&others);
 
@@ -282,9 +317,31 @@ impl Interface {
             key: key.public,
             next_key: self.next_key.as_ref().map(|next| next.public),
             is_userspace: device::is_userspace(),
-            answering: if is_preparing { answering } else { Vec::new() },
+            answering: if is_preparing { findings.answering } else { Vec::new() },
             is_pending: is_preparing || !is_published || self.next_key.is_some(),
         })
+    }
+
+    /// Gives the peers whose turn has come their next endpoint. Returns the arguments of `wg set`
+    /// that must precede [`peers::changes`].
+    fn try_other_endpoints(
+        &mut self,
+        configured: &mut Configured,
+        encryption: &Encryption,
+        findings: &Findings,
+    ) -> String {
+        let observations = encryption.peers.iter().filter_map(|(node, peer)| {
+            Some(Observation {
+                peer,
+                entry: configured.get(&peer.key)?,
+                is_silent: findings.silent.contains(node),
+                proven_address: findings.proven_addresses.get(node).copied(),
+            })
+        });
+
+        let now = Instant::now().into_std();
+        let turns = self.searches.advance(observations, encryption.settings.port, now);
+        peers::restart_at(configured, &turns)
     }
 
     /// Leaves the interface as it is, and reports its key if it exists.
@@ -318,21 +375,58 @@ struct ProbeTargets {
 struct ProbedPeer {
     node: NodeId,
     endpoint: Option<IpAddr>,
+    /// Whether it and this node are behind different NAT routers.
+    is_behind_other_router: bool,
+}
+
+impl ProbedPeer {
+    fn new(node: NodeId, peer: &Peer, this_node: &Peer) -> Self {
+        let are_both_behind_nat = peer.is_behind_nat && this_node.is_behind_nat;
+        Self {
+            node,
+            endpoint: peer.endpoint,
+            is_behind_other_router: are_both_behind_nat && peer.endpoint != this_node.endpoint,
+        }
+    }
+}
+
+/// Describes the peers that have missed too many probes, if any has, and the remedy.
+fn describe_silence(prober: &Prober, targets: &ProbeTargets) -> Option<String> {
+    let name_those = |are_behind_other_router: bool| {
+        prober.name_silent_peers(|address| {
+            let peer = targets.peers.get(&address)?;
+            let name = peer.endpoint.map_or_else(|| peer.node.to_string(), |ip| ip.to_string());
+            (peer.is_behind_other_router == are_behind_other_router).then_some(name)
+        })
+    };
+
+    let port = targets.port;
+    let (named, remedy) = match name_those(false) {
+        Some(named) => (named, format!("open {port}/udp between the nodes")),
+        None => (
+            name_those(true)?,
+            format!(
+                "the nodes are behind different NAT routers, so forward {port}/udp to one of them"
+            ),
+        ),
+    };
+    Some(format!(
+        "no answer from {named} through WireGuard, so encrypted traffic cannot reach tasks there; \
+         {remedy}"
+    ))
 }
 
 /// Returns `None` until the managers have published this node's key, because no peer could answer.
 fn probe_targets(desired: &mut DesiredState) -> Option<ProbeTargets> {
     let wanted = desired_interface(desired)?;
     let encryption = wanted.encryption?;
-    if !encryption.peers.contains_key(&wanted.node) {
-        return None;
-    }
+    let this_node = encryption.peers.get(&wanted.node)?;
 
     let peers = encryption
         .peers
-        .into_iter()
-        .filter(|(node, peer)| *node != wanted.node && peer.is_up)
-        .map(|(node, peer)| (peer.address, ProbedPeer { node, endpoint: peer.endpoint }))
+        .iter()
+        .filter(|(node, peer)| **node != wanted.node && peer.is_up)
+        .map(|(node, peer)| (peer.address, ProbedPeer::new(*node, peer, this_node)))
         .collect();
     Some(ProbeTargets { peers, port: encryption.settings.port })
 }
@@ -349,7 +443,8 @@ async fn probe_peers(
     loop {
         sleep(PROBE_PAUSE).await;
 
-        let ProbeTargets { peers, port } = probe_targets(&mut desired).unwrap_or_default();
+        let targets = probe_targets(&mut desired).unwrap_or_default();
+        let peers = &targets.peers;
         let due = prober.select_due(&peers.keys().map(|address| (*address, true)).collect());
         let probed = prober.probe(wireguard_namespace(), due).await;
         if probed.is_err() {
@@ -371,23 +466,13 @@ async fn probe_peers(
             .filter_map(|(address, peer)| Some((peer.node, prober.silence_of(*address)?)));
         silence.set_encrypted(silent.collect());
 
-        let name = |address| {
-            let ProbedPeer { node, endpoint } = peers.get(&address)?;
-            Some(endpoint.map_or_else(|| node.to_string(), |ip| ip.to_string()))
-        };
-        let text = prober.name_silent_peers(name).map(|named| {
-            format!(
-                "no answer from {named} through WireGuard, so encrypted traffic cannot reach \
-                 tasks there; open {port}/udp between the nodes"
-            )
-        });
-        problems.set(Topic::EncryptedPeers, text);
+        problems.set(Topic::EncryptedPeers, describe_silence(&prober, &targets));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use overlay::{EncryptionSettings, Peer};
+    use overlay::EncryptionSettings;
     use types::data_path::PublicKey;
 
     use super::*;
@@ -402,6 +487,8 @@ mod tests {
             key: PublicKey([number; 32]),
             address: [100, 64, 0, number].into(),
             endpoint: None,
+            other_endpoints: Vec::new(),
+            is_behind_nat: false,
             is_up: live.contains(&number),
             is_key_due: false,
         };

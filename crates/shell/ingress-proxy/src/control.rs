@@ -41,7 +41,7 @@ pub(crate) enum Port {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
-    /// Asks whether all threads of the proxy run.
+    /// Asks whether all threads of the proxy run, and which other proxies it cannot reach.
     Ping,
     /// Asks for the proxy's identity and its listening sockets.
     Share,
@@ -67,6 +67,8 @@ pub(crate) struct Reply {
     pub(crate) ports: Vec<Port>,
     pub(crate) open: usize,
     pub(crate) problems: Vec<String>,
+    /// The IDs of the nodes whose proxies do not answer.
+    pub(crate) unreached: Vec<String>,
     pub(crate) figures: ProxyMetrics,
 }
 

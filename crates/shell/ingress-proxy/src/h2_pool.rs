@@ -150,6 +150,13 @@ impl H2Pool {
         done.unwrap_or(Err(server.unreachable()))
     }
 
+    /// Stops using the present connections. Each closes when its open streams have ended.
+    pub(crate) fn clear(&self) {
+        for mut connections in self.0.iter().flat_map(Mutex::try_lock) {
+            connections.clear();
+        }
+    }
+
     /// Closes each worker's last connection if it is unused and another has room.
     pub(crate) fn shrink(&self) {
         for mut connections in self.0.iter().flat_map(Mutex::try_lock) {

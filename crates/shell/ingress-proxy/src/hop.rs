@@ -4,7 +4,6 @@
 //! that cannot be sent twice follows only after the other node has reserved the task for it.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -28,7 +27,9 @@ use crate::body::{self, Payload};
 use crate::h2_pool::{H2Pool, Server, StreamSlot};
 use crate::limits::CONNECT_TIMEOUT;
 use crate::local::Admission;
+use crate::reachability::Reachability;
 use crate::upstream::{self, Sender};
+use crate::ways::{self, Way};
 use crate::{headers, lock, tls};
 
 /// The request header that names the destination, as `TASK PORT PROTOCOL`.
@@ -80,7 +81,10 @@ impl LinkMonitor {
 
 /// A client for another node's proxy.
 pub(crate) struct HopClient {
-    address: SocketAddr,
+    ways: Vec<Way>,
+    /// The way of the last connection, which the next one tries first.
+    last_way: Mutex<Option<Way>>,
+    reachability: Mutex<Reachability>,
     fingerprint: String,
     identity: KeyedChain,
     shared: H2Pool,
@@ -91,7 +95,9 @@ pub(crate) struct HopClient {
 impl HopClient {
     pub(crate) fn new(peer: &ingress_routes::Peer, identity: &KeyedChain) -> Self {
         Self {
-            address: peer.address,
+            ways: Way::all_to(peer),
+            last_way: Mutex::default(),
+            reachability: Mutex::default(),
             fingerprint: peer.fingerprint.clone(),
             identity: identity.clone(),
             shared: H2Pool::default(),
@@ -101,11 +107,44 @@ impl HopClient {
     }
 
     pub(crate) fn leads_to(&self, peer: &ingress_routes::Peer) -> bool {
-        self.address == peer.address && self.fingerprint == peer.fingerprint
+        self.ways == Way::all_to(peer) && self.fingerprint == peer.fingerprint
     }
 
     pub(crate) fn sweep(&self) {
         self.shared.shrink();
+    }
+
+    /// Starts a check of the other proxy if one is due, and returns whether it did.
+    pub(crate) fn check_if_due(self: &Arc<Self>) -> bool {
+        let is_due = lock(&self.reachability).begin_check(Instant::now());
+        if is_due {
+            tokio::spawn(self.clone().check());
+        }
+        is_due
+    }
+
+    /// Tries the ways in their own order, so that requests leave the tunnel for a direct way.
+    async fn check(self: Arc<Self>) {
+        let began_at = Instant::now();
+        let found = ways::race(self.ways.clone(), |way| self.open_by(way, tls::H2)).await;
+        lock(&self.reachability).record(found.is_some(), began_at, Instant::now());
+
+        if let Some((way, _)) = found {
+            let previous = lock(&self.last_way).replace(way);
+            if matches!((previous, way), (Some(Way::Tunnel(_)), Way::Direct(_))) {
+                self.shared.clear();
+            }
+        }
+    }
+
+    /// Forgets the failed checks, because the other proxy is not expected to answer.
+    pub(crate) fn excuse(&self) {
+        lock(&self.reachability).reset();
+    }
+
+    /// Returns whether the checks have been failing for long enough to report it.
+    pub(crate) fn is_unreached(&self) -> bool {
+        lock(&self.reachability).is_unreached()
     }
 
     /// Returns whether the node has accepted no connection since a request failed to reach it.
@@ -119,6 +158,7 @@ impl HopClient {
         if self.is_silent.swap(true, Ordering::Relaxed) {
             return;
         }
+        lock(&self.reachability).doubt();
 
         let link = Arc::downgrade(self);
         tokio::spawn(async move {
@@ -134,10 +174,22 @@ impl HopClient {
     }
 
     async fn open(&self, protocol: &[u8]) -> Result<TlsStream<TcpStream>, Cause> {
+        let last_way = *lock(&self.last_way);
+        let mut ways = self.ways.clone();
+        ways.sort_by_key(|way| Some(*way) != last_way);
+
+        let found = ways::race(ways, |way| self.open_by(way, protocol)).await;
+        let (way, stream) = found.ok_or(Cause::NodeUnreachable)?;
+        *lock(&self.last_way) = Some(way);
+        Ok(stream)
+    }
+
+    /// Opens a connection on which both proxies have proven their keys.
+    async fn open_by(&self, way: Way, protocol: &[u8]) -> Option<TlsStream<TcpStream>> {
         let open = async {
             let config = tls::hop_client(&self.identity, &self.fingerprint, protocol)?;
-            let stream = upstream::connect(self.address).await?;
-            let name = ServerName::from(self.address.ip());
+            let stream = way.connect().await?;
+            let name = ServerName::from(way.address().ip());
             let handshake = TlsConnector::from(config).connect(name, stream);
             let mut stream = timeout(CONNECT_TIMEOUT, handshake).await??;
 
@@ -147,7 +199,7 @@ impl HopClient {
             timeout(CONNECT_TIMEOUT, stream.read_u8()).await??;
             Ok::<_, body::BoxError>(stream)
         };
-        open.await.map_err(|_| Cause::NodeUnreachable)
+        open.await.ok()
     }
 
     async fn shared_stream(&self) -> Result<(Sender, StreamSlot), Cause> {

@@ -42,8 +42,13 @@ fn copy_in_memory() -> io::Result<File> {
     Ok(copy)
 }
 
-/// Starts a proxy with its control socket and its PID file.
-pub(crate) fn launch(dir: &Path, control: UnixListener, pid_file: File) -> io::Result<()> {
+/// Starts a proxy with its control socket, its PID file and the namespace of WireGuard.
+pub(crate) fn launch(
+    dir: &Path,
+    control: UnixListener,
+    pid_file: File,
+    tunnel: Option<&Path>,
+) -> io::Result<()> {
     tracing::debug!(program = "swarmd", action = "proxy", "running a program");
 
     let spawn = |program: &str| {
@@ -53,6 +58,7 @@ pub(crate) fn launch(dir: &Path, control: UnixListener, pid_file: File) -> io::R
             .current_dir(crate::console::working_directory(dir)?)
             .env_clear()
             .env("_RJEM_MALLOC_CONF", ALLOCATOR_SETTINGS)
+            .envs(tunnel.map(|path| (crate::tunnel::NAMESPACE_VARIABLE, path)))
             .stdin(OwnedFd::from(control.try_clone()?))
             .stdout(pid_file.try_clone()?)
             .stderr(File::create(dir.join("log"))?)

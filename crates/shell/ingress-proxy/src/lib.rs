@@ -39,6 +39,7 @@ pub mod metrics;
 mod middleware;
 mod port_owner;
 pub mod process;
+mod reachability;
 mod redirect;
 mod relay;
 mod request_record;
@@ -51,8 +52,10 @@ mod task_tls;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tunnel;
 mod unix_socket;
 mod upstream;
+mod ways;
 mod workers;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

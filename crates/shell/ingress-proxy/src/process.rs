@@ -1,7 +1,8 @@
 //! The process `swarmd proxy`.
 //!
 //! Its standard input is the listening control socket. Its standard output is its PID file, and it
-//! retires when that file is deleted. It opens no file and binds no port by itself.
+//! retires when that file is deleted. It opens no file and binds no port by itself, except inside
+//! the [`tunnel`].
 
 use std::collections::BTreeMap;
 use std::ffi::CStr;
@@ -21,9 +22,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::control::{self, CALL_TIMEOUT, Call, PING_TIMEOUT, Port, Reply};
 use crate::limits::RETIREMENT_TIMEOUT;
-use crate::server;
 use crate::state::Proxy;
 use crate::workers::Workers;
+use crate::{server, tunnel};
 
 /// The user and the group `nobody`.
 const NOBODY: u32 = 65_534;
@@ -47,6 +48,12 @@ pub fn main() -> io::Result<()> {
     // Signals for the daemon's terminal or process group are not meant for the proxy.
     setsid()?;
     prctl::set_name(NAME)?;
+    if let Some(namespace) = std::env::var_os(tunnel::NAMESPACE_VARIABLE)
+        && let Err(error) = tunnel::enter(namespace.as_ref())
+    {
+        // The direct ways still work.
+        let _nobody_may_read_it = writeln!(io::stderr(), "cannot use WireGuard: {error}");
+    }
     drop_privileges()?;
 
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -79,10 +86,15 @@ pub(crate) async fn run(control: UnixListener, pid_file: File, workers: Workers)
     };
     std::thread::spawn(move || controller.serve(&control));
 
+    let _tunnel = tunnel::is_available().then(|| {
+        AbortOnDropHandle::new(tokio::spawn(serve_tunnel(proxy.clone(), workers.clone())))
+    });
+
     let upkeep = async {
         loop {
             sleep(UPKEEP_PERIOD).await;
             proxy.sweep();
+            proxy.check_peers();
             if pid_file.metadata().is_ok_and(|file| file.nlink() == 0) {
                 proxy.retired.cancel();
             }
@@ -96,6 +108,18 @@ pub(crate) async fn run(control: UnixListener, pid_file: File, workers: Workers)
     tokio::select! {
         () = finished => {}
         () = upkeep => {}
+    }
+}
+
+/// Accepts the hops that arrive through WireGuard, from the first table until the proxy retires.
+async fn serve_tunnel(proxy: Arc<Proxy>, workers: Arc<Workers>) {
+    let _the_proxy_keeps_the_sender = proxy.changes().wait_for(Option::is_some).await.is_ok();
+
+    while !proxy.retired.is_cancelled() {
+        match tunnel::listen().await {
+            Ok(listener) => server::listen(proxy.clone(), &workers, Port::Hop, listener).await,
+            Err(_) => sleep(UPKEEP_PERIOD).await,
+        }
     }
 }
 
@@ -133,7 +157,10 @@ impl Controller {
         let mut reply = Reply::default();
         let mut shared: Vec<Arc<OwnedFd>> = Vec::new();
         match call {
-            Call::Ping => self.check_threads()?,
+            Call::Ping => {
+                self.check_threads()?;
+                reply.unreached = self.proxy.unreached_nodes();
+            }
             Call::Share => {
                 reply.identity = self.proxy.view().map(|view| view.identity.clone());
                 (reply.ports, shared) = self

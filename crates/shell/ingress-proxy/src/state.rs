@@ -32,6 +32,9 @@ use crate::{lock, sticky, tls};
 /// How long a task is avoided after a failure. Meanwhile it is chosen only as a last resort.
 const FAILURE_COOLDOWN: Duration = Duration::from_secs(10);
 
+/// The number of checks of other proxies that one sweep starts. It spreads them out.
+const CHECKS_PER_SWEEP_MAX: usize = 4;
+
 /// The state of a proxy process.
 pub(crate) struct Proxy {
     view: watch::Sender<Option<Arc<View>>>,
@@ -296,6 +299,32 @@ impl Proxy {
             link.sweep();
         }
     }
+
+    /// Starts the checks of other proxies that are due.
+    pub(crate) fn check_peers(&self) {
+        let Some(view) = self.view() else { return };
+
+        let mut started = 0;
+        for (node, link) in &view.links {
+            if !view.must_reach(node) || self.retired.is_cancelled() {
+                link.excuse();
+            } else if started < CHECKS_PER_SWEEP_MAX && link.check_if_due() {
+                started += 1;
+            }
+        }
+    }
+
+    /// Returns the IDs of the nodes whose proxies keep failing their checks, in order.
+    pub(crate) fn unreached_nodes(&self) -> Vec<String> {
+        let Some(view) = self.view() else {
+            return Vec::new();
+        };
+
+        let is_unreached = |node: &&String| {
+            view.must_reach(node) && view.links.get(*node).is_some_and(|link| link.is_unreached())
+        };
+        view.table.peers.keys().filter(is_unreached).cloned().collect()
+    }
 }
 
 /// Returns a client for each proxy of a table. Those of the old view keep their connections.
@@ -398,6 +427,15 @@ impl PoolBuilder<'_> {
 impl View {
     pub(crate) fn entry(&self) -> Option<&Entry> {
         self.table.entry.as_ref()
+    }
+
+    /// Returns whether this proxy may have requests for another node, which should answer them.
+    fn must_reach(&self, node: &str) -> bool {
+        let peers = &self.table.peers;
+
+        // The others accept this proxy only once the leader lists it.
+        let is_listed = peers.get(&self.table.node).is_some_and(|own| own.is_entry);
+        is_listed && node != self.table.node && peers.get(node).is_some_and(|peer| peer.is_expected)
     }
 
     pub(crate) fn is_entry(&self, fingerprint: &str) -> bool {

@@ -56,6 +56,8 @@ pub struct ProxyConfig {
     pub table: Arc<Table>,
     /// The addresses of the table's local tasks that take new requests.
     pub addresses: BTreeMap<String, IpAddr>,
+    /// The network namespace of WireGuard, if the node has one.
+    pub tunnel_namespace: Option<PathBuf>,
 }
 
 /// The status of a proxy, which the node reports to the leader.
@@ -65,6 +67,8 @@ pub struct ProxyStatus {
     pub fingerprint: String,
     /// Errors with ports and certificates.
     pub problems: Vec<String>,
+    /// The IDs of the nodes whose proxies it cannot reach.
+    pub unreached: Vec<String>,
 }
 
 /// Keeps one current proxy running.
@@ -73,8 +77,8 @@ pub struct Supervisor {
     addresses: Addresses,
     /// The prefix of this build's proxy names, made of the executable's size and modification time.
     pub(crate) build: String,
-    /// Starts a proxy with its control socket and its PID file.
-    pub(crate) launch: fn(&Path, UnixListener, File) -> io::Result<()>,
+    /// Starts a proxy with its control socket, its PID file and the namespace of WireGuard.
+    pub(crate) launch: fn(&Path, UnixListener, File, Option<&Path>) -> io::Result<()>,
     identity: Option<KeyedChain>,
     /// The daemon's copies of the listening sockets. They keep the ports open, so that connections
     /// queue while a crashed proxy is restarted.
@@ -86,6 +90,8 @@ pub struct Supervisor {
     crashes: Vec<Instant>,
     /// The number of consecutive calls that a serving proxy has not answered.
     unanswered_calls: u32,
+    /// The nodes that the serving proxy last said it cannot reach.
+    unreached: Vec<String>,
 }
 
 /// The configuration that the current proxy last received.
@@ -197,6 +203,7 @@ impl Supervisor {
             applied: None,
             crashes: Vec::new(),
             unanswered_calls: 0,
+            unreached: Vec::new(),
         }
     }
 
@@ -213,6 +220,7 @@ impl Supervisor {
         let mut running = proxy_names(&self.dir);
         let mut failure = None;
         let mut hung = None;
+        self.unreached.clear();
 
         running.retain(|name| {
             let is_serving = pid_file(&self.dir, name).exists();
@@ -224,6 +232,7 @@ impl Supervisor {
                     let sockets = sockets.into_iter().map(TcpListener::from);
                     self.listeners.extend(reply.ports.into_iter().zip(sockets));
                 }
+                Ok((reply, _)) if is_serving => self.unreached = reply.unreached,
                 Err(error) if has_ended(&error) => {
                     self.clean_up_after(name);
                     return false;
@@ -272,8 +281,8 @@ impl Supervisor {
     pub fn reconcile(&mut self, desired: &ProxyConfig) -> io::Result<ProxyStatus> {
         let mut others = self.discover()?;
         let is_serving = |name: &String| pid_file(&self.dir, name).exists();
-        let current =
-            others.iter().position(|name| name.starts_with(&self.build) && is_serving(name));
+        let prefix = self.name_prefix(desired);
+        let current = others.iter().position(|name| name.starts_with(&prefix) && is_serving(name));
 
         let identity = match &self.identity {
             Some(identity) => identity.clone(),
@@ -285,7 +294,7 @@ impl Supervisor {
         let Bound { has_changed: has_other_sockets, mut problems } = self.bind(&desired.table);
         let name = match current {
             Some(index) => others.swap_remove(index),
-            None => self.start()?,
+            None => self.start(&prefix, desired)?,
         };
 
         let applied = self.applied.take().filter(|applied| applied.proxy == name);
@@ -323,7 +332,7 @@ impl Supervisor {
         }
         self.applied =
             Some(Applied { proxy: name, config: desired.clone(), problems: proxy_problems });
-        Ok(ProxyStatus { fingerprint, problems })
+        Ok(ProxyStatus { fingerprint, problems, unreached: self.unreached.clone() })
     }
 
     /// Opens the ports that a table needs, and closes the others.
@@ -366,12 +375,22 @@ impl Supervisor {
         Bound { has_changed, problems }
     }
 
-    fn start(&self) -> io::Result<String> {
+    /// Returns how the name of a suitable proxy begins. A proxy can enter the namespace of
+    /// WireGuard only when it starts, so it is replaced when that appears.
+    fn name_prefix(&self, desired: &ProxyConfig) -> String {
+        match desired.tunnel_namespace.as_ref().and_then(|path| fs::metadata(path).ok()) {
+            Some(namespace) => format!("{}{:x}-", self.build, namespace.ino()),
+            None => self.build.clone(),
+        }
+    }
+
+    fn start(&self, prefix: &str, desired: &ProxyConfig) -> io::Result<String> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let name = format!("{}{:x}", self.build, now.as_micros());
+        let name = format!("{prefix}{:x}", now.as_micros());
         let control = with_socket_path(&self.dir, &name, UnixListener::bind)?;
-        (self.launch)(&self.dir, control, File::create(pid_file(&self.dir, &name))?)?;
+        let pid_file = File::create(pid_file(&self.dir, &name))?;
+        (self.launch)(&self.dir, control, pid_file, desired.tunnel_namespace.as_deref())?;
         tracing::info!("started the ingress proxy");
         Ok(name)
     }

@@ -94,7 +94,7 @@ struct Node {
 
 fn supervisor(dir: &tempfile::TempDir, addresses: Addresses) -> Supervisor {
     let mut supervisor = Supervisor::new(dir.path().to_owned(), addresses);
-    supervisor.launch = |_, control, pid_file| {
+    supervisor.launch = |_, control, pid_file, _| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let workers = crate::workers::Workers::start(2).unwrap();
         std::thread::spawn(move || runtime.block_on(process::run(control, pid_file, workers)));
@@ -122,6 +122,7 @@ impl Node {
         let wanted = ProxyConfig {
             table: Arc::new(self.table.clone()),
             addresses: self.table.tasks.keys().map(|id| (id.clone(), LOCALHOST)).collect(),
+            tunnel_namespace: None,
         };
         let report = self.supervisor.reconcile(&wanted).unwrap();
         assert_eq!(report.problems, [""; 0]);
@@ -129,6 +130,9 @@ impl Node {
             address: self.addresses.hop,
             fingerprint: report.fingerprint,
             is_entry: self.table.entry.is_some(),
+            other_addresses: Vec::new(),
+            tunnel_address: None,
+            is_expected: false,
         }
     }
 }

@@ -2,12 +2,14 @@
 //!
 //! The advertise address is either *configured*, by a flag of this or an earlier start, or
 //! *detected* from the routing table. A configured address may name a network interface. Detected
-//! addresses and interfaces are resolved again at each start.
+//! addresses and interfaces are resolved again at each start, and when they stop working.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 
 use tokio::net::TcpSocket;
+use types::conditions::ADVERTISED_MAX;
+use types::node_addresses::is_remote;
 
 use crate::config::{NodeConfig, Start};
 use crate::error::NodeError;
@@ -111,6 +113,30 @@ impl Addresses {
     /// Resolves `INTERFACE:PORT` to the interface's current address.
     pub fn of_interface(named: &str) -> Option<SocketAddr> {
         resolve_interface(named)?.parse().ok()
+    }
+
+    /// Returns the value of [`types::EngineLabel::AdvertisedAddresses`], if the operator has named
+    /// an address or a host. It may block on DNS.
+    pub(crate) fn advertised_label(&self) -> Option<String> {
+        if self.is_detected || self.interface.is_some() {
+            return None;
+        }
+
+        let resolved = self.advertise.to_socket_addrs().into_iter().flatten();
+        let mut ips: Vec<_> = resolved.map(|addr| addr.ip()).filter(|ip| is_remote(*ip)).collect();
+        // A name may also list other machines, so this machine's own addresses come first.
+        ips.sort_by_cached_key(|ip| (UdpSocket::bind((*ip, 0)).is_err(), ip.is_ipv6(), *ip));
+        ips.dedup();
+
+        // Debian resolves a machine's own name to a loopback address, and DNS may be unavailable.
+        if ips.is_empty() && self.advertise.parse::<SocketAddr>().is_err() {
+            let listen_ip = Some(self.listen.ip()).filter(|ip| !ip.is_unspecified());
+            let own = listen_ip.or_else(|| source_address(EXTERNAL_ADDR));
+            ips.extend(own.or_else(|| only_address().ok()).filter(|ip| is_remote(*ip)));
+        }
+
+        let texts: Vec<_> = ips.iter().take(ADVERTISED_MAX).map(IpAddr::to_string).collect();
+        (!texts.is_empty()).then(|| texts.join(" "))
     }
 
     /// Records the addresses for the next start.
@@ -233,12 +259,19 @@ fn detect_address(
     // Skip host names, because DNS may not be available yet.
     let is_other =
         |addr: &&String| **addr != saved.advertise_addr && addr.parse::<SocketAddr>().is_ok();
-    let saved_manager = saved.managers.values().find(is_other).map(String::as_str);
+    // A route of its own says more than the default route, which also leads to a manager that has
+    // detected its public address by mistake.
+    let by_default_route = source_address(EXTERNAL_ADDR);
+    let lacks_own_route = |addr: &&String| {
+        source_address(addr.as_str()).is_none_or(|source| Some(source) == by_default_route)
+    };
+    let others = saved.managers.values().filter(is_other);
+    let saved_manager = others.min_by_key(lacks_own_route).map(String::as_str);
     let destination = given_manager.or(saved_manager).unwrap_or(EXTERNAL_ADDR);
 
     let local = match source_address(destination) {
         None if !saved.advertise_addr.is_empty() => return Ok(saved.advertise_addr.clone()),
-        None => source_address(EXTERNAL_ADDR).map_or_else(only_address, Ok)?,
+        None => by_default_route.map_or_else(only_address, Ok)?,
         Some(local) => local,
     };
     Ok(SocketAddr::new(local, listen.port()).to_string())

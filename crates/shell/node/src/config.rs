@@ -94,11 +94,15 @@ pub struct NodeConfig {
 impl NodeConfig {
     /// Addresses of managers that were given with this start.
     pub(crate) fn given_managers(&self) -> impl Iterator<Item = &str> {
-        let joined = match &self.start {
+        self.join_addr().into_iter().chain(self.managers.iter().map(String::as_str))
+    }
+
+    /// The address of the manager through which this start joins a cluster, if it does.
+    pub(crate) fn join_addr(&self) -> Option<&str> {
+        match &self.start {
             Start::Join { addr, .. } => Some(addr),
             _ => None,
-        };
-        joined.into_iter().chain(&self.managers).map(String::as_str)
+        }
     }
 }
 

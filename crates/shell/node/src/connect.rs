@@ -4,12 +4,19 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use agent::{Connect, ConnectError, Peer};
+use agent::{Connect, ConnectError, Peer, SessionFacts};
 use executor::BoxFuture;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tonic::transport::Channel;
 use transport::{Credentials, Dialer};
 use types::NodeRole;
+
+/// How long a node that has just connected waits for the list of managers.
+const FACTS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Dials managers with the node's current certificate.
 pub(crate) struct MemberConnect {
@@ -53,6 +60,35 @@ pub(crate) fn reachable(listen: SocketAddr) -> SocketAddr {
         ip => ip,
     };
     SocketAddr::new(ip, listen.port())
+}
+
+/// Returns the advertised addresses of the managers, if a node that has joined at `joined_at`
+/// reaches none of them.
+pub(crate) async fn unreached(
+    credentials: &Arc<Credentials>,
+    joined_at: &str,
+    mut facts: watch::Receiver<Option<SessionFacts>>,
+) -> Vec<String> {
+    // The agent publishes the first session message just after it has connected.
+    let _is_late = timeout(FACTS_TIMEOUT, facts.wait_for(Option::is_some)).await.is_err();
+    let known = facts.borrow().clone();
+    let managers = known.map(|known| known.managers).unwrap_or_default();
+    let advertised: Vec<_> = managers.into_iter().map(|(peer, _)| peer.addr).collect();
+    if advertised.iter().any(|addr| addr == joined_at) {
+        return Vec::new();
+    }
+
+    let mut attempts = JoinSet::new();
+    for addr in advertised.iter().cloned() {
+        let dialer = Dialer::member(credentials.clone()).without_detours();
+        attempts.spawn(async move { dialer.connect(&addr).await.is_ok() });
+    }
+    while let Some(attempt) = attempts.join_next().await {
+        if matches!(attempt, Ok(true)) {
+            return Vec::new();
+        }
+    }
+    advertised
 }
 
 impl Connect for MemberConnect {

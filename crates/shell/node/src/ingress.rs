@@ -18,6 +18,7 @@ pub(crate) mod metrics;
 mod readiness;
 mod tasks;
 mod traffic;
+mod unreached;
 
 use std::convert::Infallible;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -25,10 +26,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use dataplane::LazyPlane;
 use ingress_proxy::{Addresses, ProxyConfig, Supervisor};
 use ingress_routes::Table;
 use rpc::v1::ingress_client::IngressClient;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
@@ -72,7 +74,14 @@ fn proxy_addresses(listen: SocketAddr) -> Addresses {
 }
 
 /// Supervises the proxy until the future is dropped. The proxy process keeps running afterwards.
-pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session) -> Infallible {
+/// It signals `description_changed` when [`Tasks::unreached`] has news.
+pub(crate) async fn run(
+    tasks: Arc<Tasks>,
+    listen: SocketAddr,
+    plane: Arc<LazyPlane>,
+    session: Session,
+    description_changed: Arc<Notify>,
+) -> Infallible {
     let (config_tx, config) = watch::channel(IngressState::Unknown);
     let (report_tx, report) = watch::channel(None);
     let (assignments_tx, assignments) = watch::channel(floating::Assignments::default());
@@ -81,13 +90,21 @@ pub(crate) async fn run(tasks: Arc<Tasks>, listen: SocketAddr, session: Session)
     let watch = |channel| watch_config(channel, &config_tx, floating::Feed(&assignments_tx));
     let send = |channel| send_reports(channel, report.clone(), floating_reports.clone());
     let traffic = &tasks.traffic;
+    let supervision = supervise(
+        &tasks,
+        proxy_addresses(listen),
+        &plane,
+        config.clone(),
+        &report_tx,
+        &description_changed,
+    );
     tokio::select! {
         never = with_each_session(session.clone(), watch) => never,
         never = with_each_session(session.clone(), |channel| traffic.report(channel)) => never,
-        never = traffic.collect(&tasks.dir, config.clone()) => never,
+        never = traffic.collect(&tasks.dir, config) => never,
         never = with_each_session(session, send) => never,
         never = floating::run(&tasks.dir, listen.ip(), assignments, &floating_tx) => never,
-        never = supervise(&tasks, proxy_addresses(listen), config, &report_tx) => never,
+        never = supervision => never,
     }
 }
 
@@ -141,9 +158,17 @@ async fn send_reports(
 async fn supervise(
     tasks: &Tasks,
     addresses: Addresses,
+    plane: &LazyPlane,
     mut config: watch::Receiver<IngressState>,
     report: &watch::Sender<Option<ProxyReport>>,
+    description_changed: &Notify,
 ) -> Infallible {
+    let set_unreached = |nodes| {
+        if tasks.unreached.replace(nodes) {
+            description_changed.notify_one();
+        }
+    };
+
     let supervisor = Arc::new(Mutex::new(Supervisor::new(tasks.dir.clone(), addresses)));
     loop {
         let current = config.borrow_and_update().clone();
@@ -151,12 +176,17 @@ async fn supervise(
             if matches!(current, IngressState::Disabled) {
                 supervisor.lock().unwrap_or_else(PoisonError::into_inner).stop();
                 report.send_replace(None);
+                set_unreached(Vec::new());
             }
             let _the_sender_outlives_this = config.changed().await;
             continue;
         };
 
-        let wanted = ProxyConfig { table: table.clone(), addresses: tasks.addresses(table).await };
+        let wanted = ProxyConfig {
+            table: table.clone(),
+            addresses: tasks.addresses(table).await,
+            tunnel_namespace: plane.tunnel_namespace(),
+        };
         let shared = supervisor.clone();
         let reconcile =
             move || shared.lock().unwrap_or_else(PoisonError::into_inner).reconcile(&wanted);
@@ -170,6 +200,7 @@ async fn supervise(
             Ok(found) => {
                 status.fingerprint = found.fingerprint;
                 status.problems = found.problems;
+                set_unreached(found.unreached);
             }
             Err(error) => status.problems = vec![format!("the proxy does not answer: {error}")],
         }

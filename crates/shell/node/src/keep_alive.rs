@@ -104,6 +104,7 @@ impl Handover {
             pid: *pid,
             is_job: task.job_iteration.is_some(),
         };
+        let detours = credentials.detours().all().into_values().map(|way| way.addr);
         let current = credentials.current();
         let node = current.node();
         Ok(Self {
@@ -111,7 +112,7 @@ impl Handover {
             roots: node.roots.pem().to_vec(),
             chain: node.chain.pem().to_owned(),
             key: node.key.expose().to_owned(),
-            managers: managers.into_iter().map(|(_, addr)| addr).collect(),
+            managers: managers.into_iter().map(|(_, addr)| addr).chain(detours).collect(),
             networks,
         })
     }

@@ -69,6 +69,8 @@ pub struct Ready {
     pub advertise_addr: String,
     /// The machine's other IPv4 addresses, if the advertise address was detected.
     pub other_addrs: Vec<String>,
+    /// The managers' advertised addresses, if this node has just joined and reaches none of them.
+    pub unreached_managers: Vec<String>,
     /// The worker and manager join tokens, if this node has just created the cluster.
     pub join_tokens: Option<(String, String)>,
     /// The unlock key, if this node has just created a cluster with autolock.
@@ -104,6 +106,8 @@ pub struct Node {
     departure: agent::Departure,
     is_new_cluster: bool,
     resumed: bool,
+    /// The manager's address, if this start has joined a cluster.
+    joined_at: Option<String>,
     restored: Option<Restored>,
 }
 
@@ -255,7 +259,7 @@ async fn load_or_replace_credentials(
         return expired::from_log(dir, stored).await;
     }
     let mut managers = saved.others(stored.identity.node_id);
-    managers.extend(config.managers.iter().cloned());
+    managers.extend(saved.detours.values().chain(&config.managers).cloned());
     expired::at_start(dir, stored, managers).await
 }
 
@@ -376,9 +380,11 @@ fn description_amender(
     data_path: Option<String>,
     addresses: Addresses,
     stored_tls: watch::Receiver<Option<TlsInfo>>,
+    routed_tasks: Arc<ingress::Tasks>,
 ) -> Arc<dyn Fn(&mut NodeDescription) + Send + Sync> {
     let config = config.clone();
     let state_disk = crate::state_disk::StateDisk::default();
+    let advertised = addresses.advertised_label();
     let machine =
         config.executor.is_local().then(|| crate::machine_health::MachineHealth::new(&config));
     Arc::new(move |description| {
@@ -389,6 +395,10 @@ fn description_amender(
         let labels = &mut description.engine.labels;
         labels.extend(config.labels.iter().map(|(key, value)| (key.clone(), value.clone())));
         state_disk.describe(&config.state_dir, labels);
+        routed_tasks.unreached.describe(labels);
+        if let Some(ips) = &advertised {
+            EngineLabel::AdvertisedAddresses.set(labels, ips);
+        }
         if let Some(machine) = &machine {
             machine.describe(labels);
         }
@@ -400,6 +410,9 @@ fn description_amender(
 
         if config.executor.is_local() {
             description.engine.plugins.extend([Capability::Routes, Capability::ExtendedRoutes]);
+        }
+        if config.plane.get().is_some() {
+            description.engine.plugins.push(Capability::TunneledHop);
         }
         description.engine.plugins.push(Capability::StackCopies);
         description.tls_info = stored_tls.borrow().clone();
@@ -458,7 +471,13 @@ impl Parts {
 
         let metrics = serve_metrics(metrics_listener, &supervisor, routed_tasks.traffic.clone());
         let volume_runner = VolumeRunner::start(&config, &supervisor.dir, &agent, connect, stop);
-        let ingress = Box::pin(ingress::run(routed_tasks, listen, agent.channel()));
+        let ingress = Box::pin(ingress::run(
+            routed_tasks,
+            listen,
+            config.plane.clone(),
+            agent.channel(),
+            agent.amendment_changed(),
+        ));
         let reboots = Box::pin(crate::reboot::run(config.reboot.clone(), agent.channel()));
         let usage = usage::run(config.clone(), agent.processes(), agent.channel());
         let data_path = data_path::report(config.plane.clone(), data_path_addr, agent.channel());
@@ -524,6 +543,7 @@ impl Node {
                 data_path,
                 addresses.clone(),
                 supervisor.stored_tls(),
+                routed_tasks.clone(),
             ),
             examiner: Some(Arc::new(supervisor.doctor())),
             networks: Some(Arc::new(data_path::PlaneSink(config.plane.clone()))),
@@ -550,6 +570,7 @@ impl Node {
             proxy_dir: ingress::dir(&worker_dir),
             is_new_cluster: matches!(config.start, Start::Init),
             resumed: matches!(config.start, Start::Run { .. }),
+            joined_at: config.join_addr().map(str::to_owned),
             restored: startup.restored,
         })
     }
@@ -588,6 +609,12 @@ impl Node {
             }
         }
 
+        let facts = self.facts.clone();
+        let unreached_managers = match &self.joined_at {
+            Some(addr) => Box::pin(connect::unreached(&self.credentials, addr, facts)).await,
+            None => Vec::new(),
+        };
+
         let identity = self.credentials.identity();
         Ok(Ready {
             cluster_id: identity.cluster_id,
@@ -595,6 +622,7 @@ impl Node {
             role: identity.role,
             advertise_addr: self.addresses.advertise.clone(),
             other_addrs: data_path::alternatives(&self.addresses),
+            unreached_managers,
             join_tokens: self.join_tokens(),
             unlock_key: if self.is_new_cluster { self.key_store.unlock_key() } else { None },
             restored: self.restored.clone(),

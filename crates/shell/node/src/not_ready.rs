@@ -31,6 +31,7 @@ pub(crate) fn no_session(error: &SessionError) -> String {
     match (error.root_ca_mismatch(), error) {
         (Some(addr), _) => explain_other_root(addr),
         (None, SessionError::Connect { source, .. }) => format!("{error} ({source}); {MOVED_HINT}"),
+        (None, SessionError::NoAnswer(_)) => format!("{error}; {}", transport::MTU_HINT),
         (None, _) => error.to_string(),
     }
 }

@@ -46,6 +46,10 @@ pub struct SavedState {
     pub data_path_addr: Option<String>,
     /// Managers by node id, with their addresses.
     pub managers: BTreeMap<String, String>,
+    /// By node ID, the other address at which a manager was last reached. See
+    /// [`transport::Detours`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub detours: BTreeMap<String, String>,
     /// The manager address from the command line, for use until the full list is received.
     pub joined_through: String,
     /// The executor. A node that ran containers must not switch to host processes just because its

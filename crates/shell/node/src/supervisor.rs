@@ -120,6 +120,8 @@ impl Supervisor {
         addresses: Addresses,
         saved: SavedState,
     ) -> Self {
+        address_change::restore_detours(&saved, credentials.detours());
+
         Self {
             renewal: Renewal::plan(&credentials.identity()),
             discovery: Discovery::new(),
@@ -219,6 +221,7 @@ impl Supervisor {
                     if !self.is_saved {
                         self.save();
                     }
+                    self.save_detours();
                     self.check_clock().await;
                     let has_moved = self.update_address().await;
                     if !has_moved {
@@ -331,6 +334,7 @@ impl Supervisor {
             // A session proves that the cluster state exists, including the root key.
             manager::blocking(|| bootstrap::finish(&self.dir))?;
             self.save_managers(facts);
+            self.save_detours();
             if let Some(managing) = &self.managing {
                 managing.manager.update_peer_addresses(self.saved.managers.iter());
             }
@@ -399,6 +403,8 @@ impl Supervisor {
         if managers != self.saved.managers && !managers.is_empty() {
             self.managers_tx.send_replace(managers.values().cloned().collect());
             self.saved.managers = managers;
+            // Save both at once: the new addresses may be useless without the detours.
+            self.update_detours();
             self.save();
         }
     }

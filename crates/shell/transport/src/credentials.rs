@@ -17,6 +17,7 @@ use rustls_pki_types::pem::PemObject;
 use tokio::sync::watch;
 
 use crate::clock;
+use crate::detours::Detours;
 use crate::network::{Network, NetworkChoice};
 use crate::verify::{AnyServer, ClientVerifier, ServerVerifier, provider};
 
@@ -30,6 +31,7 @@ pub struct Credentials {
     current: ArcSwap<Snapshot>,
     generation: watch::Sender<u64>,
     network: NetworkChoice,
+    detours: Detours,
 }
 
 /// One generation of credentials.
@@ -74,7 +76,17 @@ impl Credentials {
 
     fn over(network: NetworkChoice, node: NodeCredentials) -> Result<Arc<Self>, ReplaceError> {
         let current = ArcSwap::from_pointee(Snapshot::new(node, 0)?);
-        Ok(Arc::new(Self { current, generation: watch::Sender::new(0), network }))
+        Ok(Arc::new(Self {
+            current,
+            generation: watch::Sender::new(0),
+            network,
+            detours: Detours::default(),
+        }))
+    }
+
+    /// Returns the detours that the dialers with these credentials share.
+    pub fn detours(&self) -> &Detours {
+        &self.detours
     }
 
     /// Returns the network for listeners and dialers.

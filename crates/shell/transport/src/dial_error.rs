@@ -7,6 +7,10 @@ use pki::renewal::{ClockProblem, validity_problem};
 use rustls::{AlertDescription, CertificateError};
 use types::{NodeId, Timestamp};
 
+/// The advice for a connection that opens and then stalls, as it does if large packets are lost.
+pub const MTU_HINT: &str = "if this persists, the path may drop large packets, so lower the MTU of \
+                            this machine's interface, for example to 1280";
+
 /// Why a connection failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DialError {
@@ -47,7 +51,7 @@ pub enum DialError {
     /// The TLS handshake timed out.
     #[error(
         "{addr} does not answer like a manager of a cluster: it did not finish a TLS handshake \
-         within {secs} s; check address and port, and whether it is overloaded"
+         within {secs} s; check address and port, and whether it is overloaded; {MTU_HINT}"
     )]
     Slow {
         /// The dialed address.

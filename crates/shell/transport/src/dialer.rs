@@ -1,6 +1,8 @@
 //! Channels to managers.
 
+use std::collections::VecDeque;
 use std::future::Future;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,6 +23,7 @@ use types::NodeId;
 use crate::clock;
 use crate::coalescing_io::CoalescingIo;
 use crate::credentials::{ALPN_H2, Credentials, ReplaceError, joining_config, trusting_config};
+use crate::detours::Detour;
 use crate::dial_error::{DialError, explain};
 use crate::network::{self, Network, NetworkChoice};
 use crate::prefixed_io::{Preface, PrefixedIo};
@@ -29,6 +32,8 @@ use crate::prefixed_io::{Preface, PrefixedIo};
 const CONNECT_MS_MAX: u64 = 3_000;
 /// The timeout of the TLS handshake and the server's HTTP/2 preface.
 const HANDSHAKE_MS_MAX: u64 = 3_000;
+/// How long an advertised address may take before a detour to its manager is also tried.
+const HEAD_START_MS: u64 = 500;
 /// The ping interval, also on idle connections. A half-open connection is detected within this time
 /// plus [`KEEP_ALIVE_TIMEOUT_MS`].
 const KEEP_ALIVE_MS: u64 = 2_000;
@@ -51,6 +56,7 @@ pub const STALLING_CALLS_MAX: u32 = CONNECTION_WINDOW_BYTES / STREAM_WINDOW_BYTE
 pub struct Dialer {
     trust: Trust,
     network: NetworkChoice,
+    takes_detours: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -71,7 +77,11 @@ impl Dialer {
     /// Creates a dialer that presents the node's current certificate and requires a manager's.
     #[must_use]
     pub fn member(credentials: Arc<Credentials>) -> Self {
-        Self { network: credentials.network(), trust: Trust::Member(credentials) }
+        Self {
+            network: credentials.network(),
+            trust: Trust::Member(credentials),
+            takes_detours: true,
+        }
     }
 
     /// Creates a dialer for the first certificate request. It requires a manager under `roots`.
@@ -79,7 +89,11 @@ impl Dialer {
     /// # Errors
     /// [`ReplaceError::Tls`] if the TLS library refuses its settings.
     pub fn first_certificate(roots: RootBundle) -> Result<Self, ReplaceError> {
-        Ok(Self { trust: Trust::Joining(Arc::new(joining_config(roots)?)), network: None })
+        Ok(Self {
+            trust: Trust::Joining(Arc::new(joining_config(roots)?)),
+            network: None,
+            takes_detours: false,
+        })
     }
 
     /// Creates a dialer that trusts any server, for downloading the root certificate. The caller
@@ -88,7 +102,11 @@ impl Dialer {
     /// # Errors
     /// [`ReplaceError::Tls`] if the TLS library refuses its settings.
     pub fn root_download() -> Result<Self, ReplaceError> {
-        Ok(Self { trust: Trust::Unverified(Arc::new(trusting_config()?)), network: None })
+        Ok(Self {
+            trust: Trust::Unverified(Arc::new(trusting_config()?)),
+            network: None,
+            takes_detours: false,
+        })
     }
 
     /// Selects a simulated network, for dialers that have no credentials to take it from.
@@ -96,6 +114,13 @@ impl Dialer {
     pub fn on(self, network: Option<Arc<dyn Network>>) -> Self {
         let network = network;
         Self { network, ..self }
+    }
+
+    /// Makes the dialer connect only to the address that it is given. Otherwise that of a member
+    /// also tries the [detour](crate::Detours) to the manager that advertises this address.
+    #[must_use]
+    pub fn without_detours(self) -> Self {
+        Self { takes_detours: false, ..self }
     }
 
     /// Connects to the manager at `HOST:PORT`. The channel reconnects automatically, with the
@@ -156,13 +181,75 @@ impl Dialer {
         })
     }
 
-    /// Opens one connection: TCP, TLS, and the server's HTTP/2 preface.
+    /// Opens one connection, to `addr` or by a detour. If both fail, the error is that of `addr`.
     async fn open(&self, addr: &str, expected: Option<NodeId>) -> Result<Stream, DialError> {
-        let tcp = tcp(&self.network, addr).await?;
+        let mut direct = Box::pin(self.open_at(addr, expected));
+        let Some((manager, detour)) = self.detour_around(addr, expected) else {
+            return direct.await;
+        };
+
+        // Only the manager that advertises `addr` may answer at the other address.
+        let mut around = Box::pin(self.open_at(&detour, Some(manager)));
+        let direct_outcome = match timeout(Duration::from_millis(HEAD_START_MS), &mut direct).await
+        {
+            Ok(opened) => opened,
+            Err(_is_slow) => tokio::select! {
+                biased;
+                opened = &mut direct => opened,
+                opened = &mut around => return if opened.is_ok() { opened } else { direct.await },
+            },
+        };
+        match direct_outcome {
+            Ok(stream) => Ok(stream),
+            Err(error) => around.await.map_err(|_| error),
+        }
+    }
+
+    fn detour_around(&self, addr: &str, expected: Option<NodeId>) -> Option<(NodeId, String)> {
+        let Trust::Member(credentials) = &self.trust else {
+            return None;
+        };
+        let (manager, detour) = credentials.detours().around(addr)?;
+        let is_wanted = expected.is_none_or(|expected| expected == manager);
+        (self.takes_detours && is_wanted).then_some((manager, detour))
+    }
+
+    /// Opens one connection: TCP, TLS, and the server's HTTP/2 preface. A name may have several
+    /// addresses, and one that leads to another machine does not end the search.
+    async fn open_at(&self, addr: &str, expected: Option<NodeId>) -> Result<Stream, DialError> {
         let limit = Duration::from_millis(HANDSHAKE_MS_MAX);
-        timeout(limit, tls(&self.trust, addr, expected, tcp))
-            .await
-            .map_err(|_| DialError::Slow { addr: addr.to_owned(), secs: limit.as_secs() })?
+        let slow = || DialError::Slow { addr: addr.to_owned(), secs: limit.as_secs() };
+
+        let mut deadline = Instant::now() + Duration::from_millis(CONNECT_MS_MAX);
+        let mut untried = resolve(&self.network, addr, deadline).await?;
+        let mut rejection = None;
+        loop {
+            let (tcp, peer) = match tcp(&self.network, addr, &mut untried, deadline).await {
+                Ok(connected) => connected,
+                Err(error) => return Err(rejection.unwrap_or(error)),
+            };
+
+            let began_at = Instant::now();
+            let secured = timeout(limit, tls(&self.trust, addr, expected, tcp)).await;
+            match secured.unwrap_or_else(|_| Err(slow())) {
+                Ok((stream, manager)) => {
+                    self.remember(manager, addr, peer);
+                    return Ok(stream);
+                }
+                Err(error) => _ = rejection.get_or_insert(error),
+            }
+            deadline += began_at.elapsed();
+        }
+    }
+
+    /// Records the address at which another manager has proven its identity.
+    fn remember(&self, manager: Option<NodeId>, addr: &str, peer: SocketAddr) {
+        if let (Trust::Member(credentials), Some(manager)) = (&self.trust, manager)
+            && manager != credentials.identity().node_id
+        {
+            let way = Detour { addr: addr.to_owned(), ip: Some(peer.ip()) };
+            credentials.detours().record(manager, way);
+        }
     }
 }
 
@@ -240,42 +327,53 @@ fn with_settings(endpoint: Endpoint) -> Endpoint {
         .max_frame_size(FRAME_BYTES_MAX)
 }
 
-/// Tries each resolved address in order. Each gets an equal share of the remaining time, so that a
-/// dead one does not block the others.
-async fn tcp(network: &NetworkChoice, addr: &str) -> Result<network::Stream, DialError> {
-    let deadline = Instant::now() + Duration::from_millis(CONNECT_MS_MAX);
-    let unknown = || DialError::UnknownHost { addr: addr.to_owned() };
-    let unanswered = || DialError::Unreachable {
-        addr: addr.to_owned(),
-        reason: format!("no answer within {} s", CONNECT_MS_MAX / 1_000),
-    };
+fn unanswered(addr: &str) -> DialError {
+    let reason = format!("no answer within {} s", CONNECT_MS_MAX / 1_000);
+    DialError::Unreachable { addr: addr.to_owned(), reason }
+}
 
+async fn resolve(
+    network: &NetworkChoice,
+    addr: &str,
+    deadline: Instant,
+) -> Result<VecDeque<SocketAddr>, DialError> {
     let found = timeout_at(deadline, network::lookup(network, addr)).await;
-    let candidates = found.map_err(|_| unanswered())?.map_err(|_| unknown())?;
+    let found = found.map_err(|_| unanswered(addr))?;
+    found.map(VecDeque::from).map_err(|_| DialError::UnknownHost { addr: addr.to_owned() })
+}
 
-    // Each address gets an equal share of the remaining time.
-    let mut error = unknown();
-    for (candidate, remaining) in candidates.iter().zip((1..=candidates.len() as u32).rev()) {
-        let share = deadline.saturating_duration_since(Instant::now()) / remaining;
-        match timeout(share, network::Stream::connect(network, *candidate)).await {
+/// Takes addresses from `untried` until one accepts a connection. Each gets an equal share of the
+/// remaining time, so that a dead one does not block the others.
+async fn tcp(
+    network: &NetworkChoice,
+    addr: &str,
+    untried: &mut VecDeque<SocketAddr>,
+    deadline: Instant,
+) -> Result<(network::Stream, SocketAddr), DialError> {
+    let mut error = DialError::UnknownHost { addr: addr.to_owned() };
+    while let Some(candidate) = untried.pop_front() {
+        let shares = untried.len() as u32 + 1;
+        let share = deadline.saturating_duration_since(Instant::now()) / shares;
+        match timeout(share, network::Stream::connect(network, candidate)).await {
             Ok(Ok(stream)) => {
                 // A failure only adds latency.
                 drop(stream.set_nodelay());
-                return Ok(stream);
+                return Ok((stream, candidate));
             }
             Ok(Err(found)) => error = DialError::tcp(addr, &found),
-            Err(_) => error = unanswered(),
+            Err(_) => error = unanswered(addr),
         }
     }
     Err(error)
 }
 
+/// Secures a connection, and returns it with the node that the server's certificate names.
 async fn tls(
     trust: &Trust,
     addr: &str,
     expected: Option<NodeId>,
     tcp: network::Stream,
-) -> Result<Stream, DialError> {
+) -> Result<(Stream, Option<NodeId>), DialError> {
     let failed = |error: std::io::Error| DialError::tls(addr, &error, clock::now());
     let not_manager =
         |reason: &str| DialError::NotAManager { addr: addr.to_owned(), reason: reason.to_owned() };
@@ -288,12 +386,10 @@ async fn tls(
         return Err(not_manager("it speaks TLS, but not HTTP/2"));
     }
 
+    let leaf = session.peer_certificates().and_then(<[_]>::first);
+    let node = leaf.and_then(|leaf| Identity::from_der(leaf).ok()).map(|named| named.node_id);
     if let Some(expected) = expected {
-        let leaf = session.peer_certificates().and_then(<[_]>::first);
-        let identity = leaf.and_then(|leaf| Identity::from_der(leaf).ok());
-        let found = identity
-            .ok_or_else(|| not_manager("its certificate is not a node certificate"))?
-            .node_id;
+        let found = node.ok_or_else(|| not_manager("its certificate is not a node certificate"))?;
         if found != expected {
             return Err(DialError::OtherNode { addr: addr.to_owned(), expected, found });
         }
@@ -301,7 +397,7 @@ async fn tls(
 
     let mut stream = PrefixedIo::new(stream);
     match stream.read_preface().await.map_err(failed)? {
-        Preface::Http2 => Ok(stream),
+        Preface::Http2 => Ok((stream, node)),
         Preface::Closed => Err(not_manager("it closed the connection after the handshake")),
         Preface::Other => Err(not_manager("it speaks TLS, but not HTTP/2")),
     }
@@ -310,7 +406,6 @@ async fn tls(
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::net::SocketAddr;
 
     use super::*;
     use crate::network::{IoFuture, SimulatedListener, SimulatedStream};
@@ -340,7 +435,9 @@ mod tests {
     async fn tries_the_next_address_after_a_dead_one() {
         let network: NetworkChoice = Some(Arc::new(FirstAddressDown));
         let start = Instant::now();
-        tcp(&network, "managers:2377").await.expect("connected");
+        let deadline = start + Duration::from_millis(CONNECT_MS_MAX);
+        let mut untried = resolve(&network, "managers:2377", deadline).await.unwrap();
+        tcp(&network, "managers:2377", &mut untried, deadline).await.expect("connected");
         assert!(start.elapsed() < Duration::from_millis(CONNECT_MS_MAX));
     }
 

@@ -6,6 +6,7 @@
 pub mod mounts;
 
 use cluster_state::{Action, Commit, Draft, Object, State, Step, Transaction};
+use types::ingress::{Ingress, IngressSettings, Proxy};
 use types::{NodeId, Timestamp};
 
 /// Returns the ID of the node with this number, which must not be 0.
@@ -23,6 +24,37 @@ pub fn state_with(at: Timestamp, objects: impl IntoIterator<Item = Object>) -> S
     let mut state = State::default();
     state.apply(&transaction).expect("the objects fit together");
     state
+}
+
+/// Returns an ingress that is enabled on all nodes.
+pub fn enabled_ingress() -> Ingress {
+    Ingress {
+        id: types::IngressId::MIN,
+        meta: types::Meta::default(),
+        is_enabled: true,
+        addresses: Vec::new(),
+        settings: IngressSettings::default(),
+        account: types::SecretBytes::default(),
+        thumbprint: String::new(),
+        local_ca: String::new(),
+        local_ca_key: types::SecretBytes::default(),
+        console: None,
+        dns_zones: Vec::new(),
+        maintenance: std::collections::BTreeMap::new(),
+        former_bindings: Vec::new(),
+    }
+}
+
+/// Returns a running proxy that listens on all addresses of a node.
+pub fn running_proxy(node: NodeId) -> Proxy {
+    Proxy {
+        id: node,
+        meta: types::Meta::default(),
+        address: ([0; 4], 2378).into(),
+        fingerprint: "print".to_owned(),
+        problems: Vec::new(),
+        addresses: Vec::new(),
+    }
 }
 
 /// Applies steps in one transaction, as the leader does, and returns what has changed.

@@ -45,6 +45,10 @@ pub(super) fn evaluate_cluster(evidence: &Evidence, report: &mut DoctorReport) {
             report.check(Check::Network, name).warn(problem, &fix);
         }
 
+        if let Some((problem, fix)) = node.proxy_problem.split_once("; ") {
+            report.check(Check::Ports, name).fail(problem.into(), fix);
+        }
+
         if survey.wireguard_port != 0 && node.lacks_wireguard && node.network_problem.is_empty() {
             let problem = "the node cannot encrypt, so it gets no tasks on encrypted networks";
             let fix = format!("it needs {}", types::data_path::REQUIREMENTS);
@@ -180,7 +184,11 @@ fn manager_ports(evidence: &Evidence, name: &str, node: &Examination, report: &m
         let port = format!("{}/tcp", addr.rsplit(':').next().unwrap_or_default());
         let firewall_hint = firewall_hint(evidence, &[id.unwrap_or(addr)], &port);
         let problem = format!("cannot reach the manager at {addr}: {why}");
-        found.fail(problem, &format!("if that manager is running, {firewall_hint}"));
+        let fix = format!(
+            "if that manager is running, {firewall_hint}; if it is on another network, restart it \
+             with an --advertise-addr that all nodes reach"
+        );
+        found.fail(problem, &fix);
     }
 }
 

@@ -247,6 +247,7 @@ fn reports_proxy_port_encryption_and_advertised_address_problems() {
     finds("allow 2378/tcp", |e| {
         node(e, "a").silent_proxy_addrs = vec!["192.0.2.2:2378".into()];
     });
+    finds("use WireGuard", |e| e.survey.nodes[1].proxy_problem = "no way; use WireGuard".into());
     finds("--data-path-addr 192.0.2.99", |e| {
         node(e, "b").advertised_ip = "192.0.2.99".into();
     });

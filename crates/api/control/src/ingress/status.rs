@@ -14,7 +14,7 @@ use ingress_rules::auth_service::{Resolver, Scope};
 use ingress_rules::certificate_secrets::{Untimely, examine_secret};
 use ingress_rules::certificates::{Wish, row, source, wishes};
 use ingress_rules::table::serving;
-use ingress_rules::{all_routes, console, hosts, maintenance, route_files};
+use ingress_rules::{all_routes, console, hosts, maintenance, reach, route_files};
 use types::ingress::{Attempts, IngressSettings, IssuedCertificate};
 use types::route::middleware::URL;
 use types::route::{ANY_HOST, Route};
@@ -45,14 +45,25 @@ fn node_state(state: &State, node: &Node) -> &'static str {
 /// The settings, and the proxy of each node.
 pub fn ingress(state: &State) -> pb::IngressStatus {
     let defaults = IngressSettings { http_port: 80, https_port: 443, ..IngressSettings::default() };
+    let unreached = &reach::unreached(state);
     let nodes = state.enabled_ingress().into_iter().flat_map(|ingress| {
         state.nodes().iter().filter(|node| !node.is_witness()).map(move |node| {
             let proxy = state.proxies().get(node.id);
+            let mut problems = proxy.map(|proxy| proxy.problems.clone()).unwrap_or_default();
+
+            // A failing proxy already explains why it is not reached. Any other stays "ready",
+            // because it serves its own visitors.
+            if let Some(found) = unreached.get(&node.id)
+                && problems.is_empty()
+            {
+                problems.push(format!("{}; {}", found.describe(state), found.remedy(state)));
+            }
+
             pb::ProxyStatus {
                 node: state.node_name(node.id),
                 entry: is_entry(ingress, node),
                 state: node_state(state, node).to_owned(),
-                problems: proxy.map(|proxy| proxy.problems.clone()).unwrap_or_default(),
+                problems,
             }
         })
     });

@@ -52,6 +52,10 @@ fn ip(field: &str, text: &str) -> Result<Option<IpAddr>> {
     (!text.is_empty()).then(read).transpose()
 }
 
+fn ips(field: &str, texts: &[String]) -> Result<Vec<IpAddr>> {
+    texts.iter().filter_map(|text| ip(field, text).transpose()).collect()
+}
+
 fn ip_text(ip: Option<IpAddr>) -> String {
     ip.map(|ip| ip.to_string()).unwrap_or_default()
 }
@@ -79,9 +83,10 @@ impl From<&Links> for v1::LinksRecord {
 }
 
 fn links(record: v1::LinksRecord) -> Result<Links> {
-    let addresses = record.addresses.iter();
-    let addresses = addresses.filter_map(|text| ip("links.addresses", text).transpose());
-    Ok(Links { addresses: addresses.collect::<Result<_>>()?, interfaces: record.interfaces })
+    Ok(Links {
+        addresses: ips("links.addresses", &record.addresses)?,
+        interfaces: record.interfaces,
+    })
 }
 
 impl From<&DataPath> for v1::DataPathRecord {
@@ -167,6 +172,8 @@ impl TryFrom<encryption_changed::Peer> for (NodeId, Option<Peer>) {
             key: key("public_key", &peer.public_key)?,
             address: peer.address.into(),
             endpoint: ip("endpoint", &peer.endpoint)?,
+            other_endpoints: ips("other_endpoints", &peer.other_endpoints)?,
+            is_behind_nat: peer.is_behind_nat,
             is_up: peer.is_up,
             is_key_due: peer.is_key_due,
         };
@@ -174,15 +181,24 @@ impl TryFrom<encryption_changed::Peer> for (NodeId, Option<Peer>) {
     }
 }
 
+fn peer_without_id(peer: &Peer) -> encryption_changed::Peer {
+    encryption_changed::Peer {
+        node_id: String::new(),
+        public_key: key_bytes(Some(peer.key)),
+        address: peer.address.to_bits(),
+        endpoint: ip_text(peer.endpoint),
+        other_endpoints: peer.other_endpoints.iter().map(IpAddr::to_string).collect(),
+        is_behind_nat: peer.is_behind_nat,
+        is_up: peer.is_up,
+        is_key_due: peer.is_key_due,
+    }
+}
+
 impl From<&EncryptionUpdate> for v1::EncryptionChanged {
     fn from(news: &EncryptionUpdate) -> Self {
         let peer = |(node, peer): &(NodeId, Option<Peer>)| encryption_changed::Peer {
             node_id: node.to_string(),
-            public_key: key_bytes(peer.map(|peer| peer.key)),
-            address: peer.map_or(0, |peer| peer.address.to_bits()),
-            endpoint: ip_text(peer.and_then(|peer| peer.endpoint)),
-            is_up: peer.is_some_and(|peer| peer.is_up),
-            is_key_due: peer.is_some_and(|peer| peer.is_key_due),
+            ..peer.as_ref().map(peer_without_id).unwrap_or_default()
         };
         let mode = news.settings.map(|settings| settings.mode);
         Self {

@@ -4460,6 +4460,11 @@ pub mod encryption_changed {
         pub is_up: bool,
         #[prost(bool, tag = "6")]
         pub is_key_due: bool,
+        /// More IP addresses, which are tried while the node does not answer.
+        #[prost(string, repeated, tag = "1620")]
+        pub other_endpoints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        #[prost(bool, tag = "1621")]
+        pub is_behind_nat: bool,
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4546,9 +4551,13 @@ pub struct SurveyedNode {
     /// "kernel" or "userspace" while it runs WireGuard.
     #[prost(string, tag = "111")]
     pub wireguard: ::prost::alloc::string::String,
-    /// HOST:PORT at which its ingress proxy expects the other proxies; empty if it has none.
+    /// HOST:PORT at which its ingress proxy expects the other proxies; empty if it has none, or if they
+    /// have several ways to it.
     #[prost(string, tag = "112")]
     pub proxy_addr: ::prost::alloc::string::String,
+    /// Which entry nodes cannot reach its proxy, as "problem; fix"; empty if all can.
+    #[prost(string, tag = "1620")]
+    pub proxy_problem: ::prost::alloc::string::String,
     /// The MTU of the link that carries its tasks' traffic; 0 if unknown.
     #[prost(uint32, tag = "270")]
     pub link_mtu: u32,

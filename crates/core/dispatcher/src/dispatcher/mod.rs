@@ -166,6 +166,7 @@ impl Dispatcher {
             Input::Resync => self.resync(cx),
             Input::Settled { batch, outcome } => self.batch_settled(batch, outcome, cx),
             Input::Managers(managers) => self.managers_changed(managers, cx),
+            Input::Moved { node, addr } => self.node_moved(node, addr, cx),
             Input::Silent(nodes) => self.silent_changed(nodes, cx),
             Input::Tick => {}
         }

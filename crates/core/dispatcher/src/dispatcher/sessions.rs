@@ -301,6 +301,14 @@ impl Dispatcher {
         self.notify_all(cx);
     }
 
+    /// Records the new address of a node that has a session.
+    pub(super) fn node_moved(&mut self, node: NodeId, addr: String, cx: Context<'_>) {
+        if let Some(session) = self.nodes.get_mut(&node).and_then(Entry::session) {
+            session.addr = addr;
+            self.reconcile_node(node, cx);
+        }
+    }
+
     /// Recomputes the deadlines of unregistered nodes whose managers stopped or resumed responding.
     pub(super) fn silent_changed(&mut self, silent: BTreeSet<NodeId>, cx: Context<'_>) {
         let changed: Vec<_> = silent.symmetric_difference(&self.silent).copied().collect();

@@ -165,6 +165,8 @@ fn encryption(keys: &[Value], is_key_due: bool) -> Encryption {
             key: PublicKey(serde_json::from_value(key.clone()).unwrap()),
             address: Ipv4Addr::new(100, 64, 0, number),
             endpoint: Some([198, 18, 0, number].into()),
+            other_endpoints: Vec::new(),
+            is_behind_nat: false,
             is_up: true,
             is_key_due,
         };

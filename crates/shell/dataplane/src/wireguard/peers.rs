@@ -22,13 +22,14 @@ pub(super) type Configured = BTreeMap<PublicKey, Entry>;
 pub(super) type Handshakes = BTreeMap<PublicKey, u64>;
 
 /// A peer as the interface has it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Entry {
-    address: Option<Ipv4Addr>,
+    pub(super) address: Option<Ipv4Addr>,
     /// Where its packets last came from, which NAT may have chosen.
-    endpoint: Option<SocketAddr>,
-    has_keepalive: bool,
-    latest_handshake: u64,
+    pub(super) endpoint: Option<SocketAddr>,
+    pub(super) has_keepalive: bool,
+    /// In seconds since 1970, or 0 if there has been none.
+    pub(super) latest_handshake: u64,
 }
 
 /// Reads the lines of `wg show dump` that follow the first.
@@ -134,6 +135,23 @@ pub(super) fn restart_stalled(configured: &mut Configured, before: &Handshakes) 
     removals
 }
 
+/// The arguments of `wg set` that remove the peers in `endpoints`. The next [`changes`] adds them
+/// again, at those endpoints.
+pub(super) fn restart_at(
+    configured: &mut Configured,
+    endpoints: &BTreeMap<PublicKey, SocketAddr>,
+) -> String {
+    let mut removals = String::new();
+    for (key, entry) in configured {
+        if let Some(endpoint) = endpoints.get(key) {
+            entry.endpoint = Some(*endpoint);
+            entry.has_keepalive = false;
+            removals += &format!("peer {} remove\n", keys::text(*key));
+        }
+    }
+    removals
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -145,6 +163,8 @@ mod tests {
             key: PublicKey([n; 32]),
             address: [100, 64, 0, n].into(),
             endpoint: Some([192, 0, 2, n].into()),
+            other_endpoints: Vec::new(),
+            is_behind_nat: false,
             is_up: true,
             is_key_due: false,
         }

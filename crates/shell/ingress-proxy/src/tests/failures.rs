@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
 
-use super::{HTTPS, LOCALHOST, Pair, assert_contains};
+use super::{HTTPS, LOCALHOST, Node, Pair, assert_contains};
 use crate::hop::HopClient;
 use crate::tls;
 
@@ -82,6 +82,23 @@ async fn requests_skip_unreachable_nodes() {
     for _ in 0..30 {
         assert_contains(&pair.ask("POST /", EMPTY).await, " 200 ");
     }
+}
+
+#[tokio::test]
+async fn a_request_takes_the_only_address_at_which_the_node_proves_its_key() {
+    let mut pair = Pair::new().await;
+    let silent = TcpListener::bind((LOCALHOST, 0)).await.unwrap();
+    // Another proxy, which would accept the entry node, and then refuse the request.
+    let mut other = Node::new("other");
+    other.table.peers.clone_from(&pair.worker.table.peers);
+    let wrong_address = other.apply().address;
+
+    let worker = pair.entry.table.peers.get_mut("worker").unwrap();
+    worker.other_addresses = vec![silent.local_addr().unwrap(), worker.address];
+    worker.address = wrong_address;
+    pair.entry.apply();
+
+    assert_contains(&pair.ask("POST /", EMPTY).await, " 200 ");
 }
 
 #[tokio::test]

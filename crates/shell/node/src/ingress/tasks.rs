@@ -13,6 +13,7 @@ use types::task::ContainerStatus;
 use types::{Task, TaskId};
 
 use super::readiness;
+use super::unreached::UnreachedNodes;
 
 const DRAIN_POLL_PERIOD: Duration = Duration::from_millis(100);
 
@@ -22,6 +23,8 @@ pub(crate) struct Tasks {
     pub(super) dir: PathBuf,
     /// The traffic statistics of the proxies.
     pub(crate) traffic: Arc<super::Traffic>,
+    /// The nodes whose tasks the proxy cannot reach.
+    pub(crate) unreached: UnreachedNodes,
     are_containers: bool,
     inner: Mutex<Inner>,
 }
@@ -38,6 +41,7 @@ impl Tasks {
         Arc::new(Self {
             dir: super::dir(worker_dir),
             traffic: Arc::default(),
+            unreached: UnreachedNodes::default(),
             are_containers: executor.name() == "docker",
             inner: Mutex::default(),
         })

@@ -70,7 +70,7 @@ impl Doctor {
             machine::file_system(dir),
             machine::sync_time(dir),
             Box::pin(paths),
-            managers::probe(&request.manager_addrs),
+            managers::probe(&request.manager_addrs, self.credentials.detours()),
             silent_proxies(&request.proxy_addrs),
             timeout(MEASUREMENT_TIME_MAX, Box::pin(replication)),
         );

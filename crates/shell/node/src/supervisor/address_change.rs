@@ -1,13 +1,56 @@
 //! Handles address changes of this manager and of its peers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use transport::{Dialer, Leader};
+use transport::{Detour, Detours, Dialer, Leader};
+use types::NodeId;
 
 use super::Supervisor;
 use crate::addresses::Addresses;
+use crate::saved_state::SavedState;
+
+fn by_node_id(addrs: &BTreeMap<String, String>) -> BTreeMap<NodeId, String> {
+    addrs.iter().filter_map(|(node, addr)| Some((node.parse().ok()?, addr.clone()))).collect()
+}
+
+/// Gives the node's dialers the detours of its previous run.
+pub(super) fn restore_detours(saved: &SavedState, detours: &Detours) {
+    for (manager, addr) in by_node_id(&saved.detours) {
+        detours.record(manager, Detour { addr, ip: None });
+    }
+    detours.set_advertised(by_node_id(&saved.managers));
+}
 
 impl Supervisor {
+    /// Saves the detours that the dialers have learned, if they have changed.
+    pub(super) fn save_detours(&mut self) {
+        if self.update_detours() {
+            self.save();
+        }
+    }
+
+    /// Copies the dialers' detours to the saved state and the data plane, and returns whether they
+    /// have changed.
+    pub(super) fn update_detours(&mut self) -> bool {
+        // Until the first list of managers arrives, any address may turn out to be a detour.
+        if self.saved.managers.is_empty() {
+            return false;
+        }
+        self.credentials.detours().set_advertised(by_node_id(&self.saved.managers));
+        let detours = self.credentials.detours().all();
+
+        let ips = detours.iter().filter_map(|(manager, way)| Some((*manager, way.ip?)));
+        self.config.plane.set_proven_addresses(ips.collect());
+
+        let addrs = detours.into_iter().map(|(manager, way)| (manager.to_string(), way.addr));
+        std::mem::replace(&mut self.saved.detours, addrs.collect()) != self.saved.detours
+    }
+
+    fn has_manager_without_leader(&self) -> bool {
+        let managing = self.managing.as_ref();
+        managing.is_some_and(|managing| *managing.manager.leader().borrow() == Leader::Unknown)
+    }
+
     /// Begins a round of discovery, if this node's manager knows no leader.
     pub(super) fn discover_managers(&mut self) {
         let Some(managing) = &self.managing else {
@@ -37,17 +80,22 @@ impl Supervisor {
         }
     }
 
-    /// Switches to the machine's new address if it has lost the advertised one, and returns whether
-    /// it did. This stops the manager, which announces the new address when it restarts.
+    /// Switches to the machine's new address if the advertised one is lost or may be wrong, and
+    /// returns whether it did. This stops the manager, which announces the new address when it
+    /// restarts.
     pub(super) async fn update_address(&mut self) -> bool {
         let had_address = std::mem::replace(&mut self.has_address, !self.addresses.is_foreign());
-        if self.has_address {
+
+        // An address that was detected before a VPN came up stays on the machine, but the other
+        // managers do not reach it.
+        let is_in_doubt = self.addresses.is_detected && self.has_manager_without_leader();
+        if self.has_address && !is_in_doubt {
             return false;
         }
 
         let old = &self.addresses.advertise;
         if !self.addresses.is_dynamic() {
-            if had_address {
+            if had_address && !self.has_address {
                 tracing::warn!(
                     "this machine no longer has the address of {old}; restart swarmd with another \
                      --advertise-addr, or with the name of a network interface to follow"

@@ -12,17 +12,16 @@
 //!
 //! See `design/dispatcher.md`.
 
+mod addresses;
 mod convert;
 mod rpc;
 mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, RwLock};
 
 use cluster_state::{Change, State};
 use consensus::Membership;
-use control::member::{Member, member_of};
 use dispatcher::{
     Absence, Answer, BatchId, BatchOutcome, CallError, CallId, Dispatcher, Effect, Input,
     LeaderInfo, Manager, OpenSession,
@@ -41,6 +40,7 @@ use types::node::NodeDescription;
 use types::{NodeId, NodeState, TaskId, TaskStatus};
 use wire::api;
 
+use addresses::ManagerAgents;
 use streams::Streams;
 
 /// The capacity of the call queue. Calls take microseconds, and a full queue blocks callers.
@@ -196,6 +196,7 @@ struct Driver {
     cursor: Cursor,
     clock: MonotonicClock,
     streams: Streams,
+    manager_agents: ManagerAgents,
     /// The calls that the dispatcher has not answered yet.
     calls: BTreeMap<CallId, Reply>,
     /// The proposed batches whose outcome is not known yet.
@@ -227,6 +228,7 @@ impl Driver {
             cursor,
             clock,
             streams: Streams::default(),
+            manager_agents: ManagerAgents::default(),
             calls: BTreeMap::new(),
             settling: FuturesUnordered::new(),
             opening: FuturesUnordered::new(),
@@ -284,18 +286,25 @@ impl Driver {
         let (managers, silent) = self.members.current();
         self.feed(Input::Managers(managers));
         self.feed(Input::Silent(silent));
+
+        for (node, addr) in self.manager_agents.follow(&self.members.quorum.members()) {
+            self.feed(Input::Moved { node, addr });
+        }
     }
 
     fn handle_command(&mut self, command: Command) {
         let input = match command {
             Command::Session { node, description, session, addr, machine, out } => {
                 let stream = self.streams.add_session(out);
+                let members = self.members.quorum.members();
+                let addr =
+                    self.manager_agents.address_of(node, addr, description.as_deref(), &members);
                 Input::OpenSession(OpenSession {
                     stream,
                     node,
                     description,
                     session,
-                    addr: node_address(&self.members.quorum.members(), node, addr),
+                    addr,
                     machine,
                 })
             }
@@ -412,17 +421,6 @@ fn log_presence(change: &Change) {
     }
 }
 
-/// Returns the address to record for a node that calls from `addr`. A manager's agent connects over
-/// loopback, so its raft address is used instead.
-fn node_address(members: &[Member], node: NodeId, addr: String) -> String {
-    let ip = addr.parse::<IpAddr>();
-    if !ip.is_ok_and(|ip| ip.to_canonical().is_loopback()) {
-        return addr;
-    }
-    let known = member_of(members, node).and_then(|member| member.addr.parse::<SocketAddr>().ok());
-    known.map_or(addr, |known| known.ip().to_string())
-}
-
 /// Waits until all proposals of a batch have committed, or one has failed.
 async fn settle(batch: BatchId, proposals: Option<Vec<Proposal>>) -> (BatchId, BatchOutcome) {
     let Some(proposals) = proposals else {
@@ -434,31 +432,4 @@ async fn settle(batch: BatchId, proposals: Option<Vec<Proposal>>) -> (BatchId, B
         }
     }
     (batch, BatchOutcome::Committed)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn replaces_a_managers_loopback_address_with_its_raft_address() {
-        let member = |addr: &str| Member {
-            raft_id: 1,
-            node_id: NodeId::MIN,
-            addr: addr.to_owned(),
-            leader: true,
-            voter: true,
-            reachable: true,
-            match_index: 0,
-        };
-        let at =
-            |members: &[Member], node, addr: &str| node_address(members, node, addr.to_owned());
-        let members = [member("10.0.0.1:2377")];
-        for loopback in ["127.0.0.1", "::1", "::ffff:127.0.0.1"] {
-            assert_eq!(at(&members, NodeId::MIN, loopback), "10.0.0.1");
-            assert_eq!(at(&members, NodeId::MAX, loopback), loopback);
-            assert_eq!(at(&[member("m1:2377")], NodeId::MIN, loopback), loopback);
-        }
-        assert_eq!(at(&members, NodeId::MIN, "10.0.0.9"), "10.0.0.9");
-    }
 }

@@ -4,7 +4,7 @@ use manager::clock;
 use rpc::api::ca_client::CaClient;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use transport::Dialer;
+use transport::{Detours, Dialer};
 use types::Timestamp;
 use wire::api::GetRootCaCertificateRequest;
 use wire::swarm::v1::ManagerProbe;
@@ -12,11 +12,12 @@ use wire::swarm::v1::ManagerProbe;
 use super::{MEASUREMENT_TIME_MAX, too_slow};
 use crate::identity::clock_skew::Clocks;
 
-pub(super) async fn probe(addrs: &[String]) -> Vec<ManagerProbe> {
-    let probes = addrs.iter().cloned().map(|addr| async move {
-        let answer = timeout(MEASUREMENT_TIME_MAX, Box::pin(compare_clocks(&addr)))
-            .await
-            .unwrap_or_else(|elapsed| Err(too_slow(elapsed)));
+pub(super) async fn probe(addrs: &[String], detours: &Detours) -> Vec<ManagerProbe> {
+    let ways = addrs.iter().map(|addr| (addr.clone(), detours.around(addr)));
+    let probes = ways.map(|(addr, detour)| async move {
+        let around = async { measure(&detour?.1).await.ok() };
+        let (direct, around) = tokio::join!(measure(&addr), around);
+        let answer = direct.or_else(|error| around.ok_or(error));
         ManagerProbe {
             addr,
             clock_ahead_ms: answer.as_ref().copied().unwrap_or_default(),
@@ -27,6 +28,11 @@ pub(super) async fn probe(addrs: &[String]) -> Vec<ManagerProbe> {
     let mut probes = probes.collect::<JoinSet<_>>().join_all().await;
     probes.sort_by(|a, b| a.addr.cmp(&b.addr));
     probes
+}
+
+async fn measure(addr: &str) -> Result<i64, String> {
+    let compared = timeout(MEASUREMENT_TIME_MAX, Box::pin(compare_clocks(addr))).await;
+    compared.unwrap_or_else(|elapsed| Err(too_slow(elapsed)))
 }
 
 /// Returns how many milliseconds the local clock is ahead of a manager's. The manager's certificate

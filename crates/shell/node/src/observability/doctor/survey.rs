@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use cluster_state::State;
 use control::network::data_path::{is_disconnected, may_send_cleartext};
+use ingress_rules::reach::{self, Unreached};
 use pki::NodeChain;
 use types::data_path::TrafficEncryption;
 use types::naming::task_name;
@@ -24,9 +25,12 @@ pub(super) fn of_manager(state: &State, with_tasks: bool) -> pb::SurveyResponse 
         tasks.truncate(TASKS_MAX);
     }
 
+    let unreached = reach::unreached(state);
+    let nodes = state.nodes().iter().map(|node| survey_node(state, node, unreached.get(&node.id)));
+
     pb::SurveyResponse {
         is_manager: true,
-        nodes: state.nodes().iter().map(|node| survey_node(state, node)).collect(),
+        nodes: nodes.collect(),
         networks: control::network::survey(state),
         git_programs: git_runner::needed_programs(state),
         data_path_port: overlay::data_path_port(state).into(),
@@ -38,17 +42,18 @@ pub(super) fn of_manager(state: &State, with_tasks: bool) -> pb::SurveyResponse 
     }
 }
 
-/// Returns the address at which other proxies reach a node's proxy, if it is running.
+/// Returns the address at which other proxies reach a node's proxy, if it is running and they have
+/// no other way to it. Otherwise a failed connection to one address would prove nothing.
 fn proxy_addr(state: &State, node: &Node) -> Option<String> {
     let proxy = state.proxies().get(node.id);
-    let mut addr = proxy.filter(|proxy| !proxy.fingerprint.is_empty())?.address;
-    if addr.ip().is_unspecified() {
-        addr.set_ip(node.status.ip()?);
-    }
-    Some(addr.to_string())
+    let running = proxy.filter(|proxy| !proxy.fingerprint.is_empty())?;
+    let peer = reach::peer(state.enabled_ingress()?, node, running)?;
+
+    let is_only_way = peer.other_addresses.is_empty() && peer.tunnel_address.is_none();
+    is_only_way.then(|| peer.address.to_string())
 }
 
-fn survey_node(state: &State, node: &Node) -> pb::SurveyedNode {
+fn survey_node(state: &State, node: &Node, unreached: Option<&Unreached<'_>>) -> pb::SurveyedNode {
     let description = node.description.as_deref();
     let pem = String::from_utf8_lossy(&node.certificate.certificate);
     let chain = NodeChain::parse(&pem).ok();
@@ -72,6 +77,9 @@ fn survey_node(state: &State, node: &Node) -> pb::SurveyedNode {
         is_disconnected: is_disconnected(node),
         is_witness: node.is_witness(),
         proxy_addr: proxy_addr(state, node).unwrap_or_default(),
+        proxy_problem: unreached
+            .map(|found| format!("{}; {}", found.describe(state), found.remedy(state)))
+            .unwrap_or_default(),
         is_stock_engine: description.is_some_and(|description| !description.runs_swarmd()),
         answers_probes: node.conditions().answers_probes(),
         engine_version: version.unwrap_or_default(),
