@@ -144,6 +144,40 @@ impl Rig {
         Ok(rig)
     }
 
+    /// Moves a host behind the 1:1 NAT of a site from 80 to 88. [`Rig::address`] stays its public
+    /// address, and its interface gets `198.18.SITE.HOST`.
+    ///
+    /// # Errors
+    /// If the script fails.
+    pub fn move_to_cloud(&self, host: usize, site: u8) -> anyhow::Result<()> {
+        self.hosts(&["cloud", &host.to_string(), &site.to_string()]).map(drop)
+    }
+
+    /// Moves a host behind the router of a site from 80 to 88, which masquerades and forwards no
+    /// port. The host gets the private `address`, which another site may use too.
+    ///
+    /// # Errors
+    /// If the script fails.
+    pub fn move_home(&self, host: usize, site: u8, address: &str) -> anyhow::Result<()> {
+        self.hosts(&["home", &host.to_string(), &site.to_string(), address]).map(drop)
+    }
+
+    /// Makes the router of a site drop larger packets without an ICMP error.
+    ///
+    /// # Errors
+    /// If the script fails.
+    pub fn narrow_path(&self, site: u8, mtu: u16) -> anyhow::Result<()> {
+        self.hosts(&["narrow", &site.to_string(), &mtu.to_string()]).map(drop)
+    }
+
+    /// Gives a host a second interface with the address `198.18.89.HOST`, as a VPN does.
+    ///
+    /// # Errors
+    /// If the script fails.
+    pub fn add_private_interface(&self, host: usize, name: &str) -> anyhow::Result<()> {
+        self.hosts(&["private", &host.to_string(), name]).map(drop)
+    }
+
     /// Returns the address of a host.
     pub fn address(&self, host: usize) -> String {
         format!("198.18.0.{host}")

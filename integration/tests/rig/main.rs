@@ -62,6 +62,7 @@ mod run_options;
 mod scheduling;
 mod shared_networks;
 mod single_copy;
+mod sites;
 mod stack;
 mod stock_engine;
 mod support;

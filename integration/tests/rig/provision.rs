@@ -1,6 +1,7 @@
 //! `swarmctl machine` and `swarmctl context` against hosts with a real SSH server.
 
 mod lifecycle;
+mod several_places;
 mod witness;
 
 use std::io::Write;
@@ -101,7 +102,7 @@ impl Lab {
 }
 
 /// Checks that the output contains a message fragment, and returns the commands in it.
-fn advice(quote: &'static str, output: &str) -> Vec<&'static str> {
+pub(crate) fn advice(quote: &'static str, output: &str) -> Vec<&'static str> {
     assert!(output.contains(quote), "{output}");
     quote.split('`').skip(1).step_by(2).collect()
 }

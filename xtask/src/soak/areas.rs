@@ -120,7 +120,7 @@ impl Step {
 }
 
 /// Modules of the rig's tests that are in `rig-networks`.
-const NETWORK_MODULES: [&str; 12] = [
+const NETWORK_MODULES: [&str; 13] = [
     "addresses",
     "attachable",
     "connections",
@@ -133,6 +133,7 @@ const NETWORK_MODULES: [&str; 12] = [
     "network",
     "overlay",
     "publishing",
+    "sites",
 ];
 
 /// Modules of the rig's tests that are in `rig-docker`.
