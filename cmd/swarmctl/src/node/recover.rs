@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use manager_client::recovery::{self, abandon, advance};
+use manager_client::recovery::{self, Search, abandon, advance};
 use manager_client::replication;
 use tokio::time::timeout;
 use types::NodeId;
 use wire::swarm::v1::{
-    MirrorStatus, OperationStatus, RecoveryGroup, RecoveryPlan, RecoveryRequest,
+    MirrorStatus, OperationStatus, RecoveryGroup, RecoveryPlan, RecoveryRequest, VolumeBackup,
 };
 
 use crate::client::{Client, call};
@@ -43,6 +43,9 @@ pub(crate) struct Choices {
     /// Let volumes without a backup start empty
     #[arg(long)]
     allow_empty: bool,
+    /// Restore this snapshot, instead of the last one of its volume; repeat it for other volumes
+    #[arg(long = "snapshot", value_name = "ID", value_parser = parse_snapshot_id)]
+    snapshots: Vec<String>,
     /// Do not ask; this confirms that each lost machine is off
     #[arg(short, long)]
     yes: bool,
@@ -54,8 +57,35 @@ struct Planned {
     /// The request, with the backups that were found on the targets.
     request: RecoveryRequest,
     plan: RecoveryPlan,
-    /// Whether a target could not be searched.
-    may_miss_backups: bool,
+    /// What the targets have.
+    search: Search,
+}
+
+fn parse_snapshot_id(text: &str) -> std::result::Result<String, &'static str> {
+    if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err("expected the ID of a snapshot, or a prefix of it");
+    }
+    Ok(text.to_ascii_lowercase())
+}
+
+/// Fails unless the plans have all snapshots that the user has selected. The recovery would restore
+/// others in their place.
+fn check_selections(choices: &Choices, lost: &[Planned]) -> Result<()> {
+    for id in &choices.snapshots {
+        if lost.iter().all(|planned| planned.search.unmatched.contains(id)) {
+            return Err(CliError::Failed(format!(
+                "no volume that awaits a recovery has snapshot {id}, so nothing was changed\n\
+                 hint: correct the ID, or leave it out if its volume has been recovered"
+            )));
+        }
+        if lost.iter().any(|planned| planned.ignores(id)) {
+            return Err(CliError::Failed(format!(
+                "the leader would not restore snapshot {id}, so nothing was changed\nhint: \
+                 upgrade the managers, or restore that volume by itself"
+            )));
+        }
+    }
+    Ok(())
 }
 
 impl Choices {
@@ -73,26 +103,35 @@ impl Planned {
     async fn ask(client: &Client, name: &str, request: RecoveryRequest) -> Result<Self> {
         let attempt = format!("recover node {name}");
         let plan = call(&attempt, client.node_loss().plan_recovery(request.clone())).await?;
-        Ok(Self { attempt, request, plan, may_miss_backups: false })
+        Ok(Self { attempt, request, plan, search: Search::default() })
     }
 
     async fn ask_again(&mut self, client: &Client) -> Result<()> {
         let request = self.request.clone();
         self.plan = call(&self.attempt, client.node_loss().plan_recovery(request)).await?;
+        self.search.block_undecided(&mut self.plan);
         Ok(())
     }
 
-    /// Adds the backups of which the cluster state has no record.
-    async fn search_targets(&mut self, client: &Client) -> Result<()> {
-        let search = recovery::unrecorded_backups(client, &self.plan).await;
+    /// Chooses the backups from what the targets have.
+    async fn search_targets(&mut self, client: &Client, choices: &Choices) -> Result<()> {
+        let search = recovery::search_backups(client, &self.plan, &choices.snapshots).await;
         for (target, error) in &search.failures {
             out::note_with_hints(&format!("warning: {error}"));
             out::note(&format!("warning: target {target} may hold more backups"));
         }
 
-        self.may_miss_backups = !search.failures.is_empty();
-        self.request.found_backups = search.found;
+        self.request.found_backups.clone_from(&search.found);
+        self.search = search;
         if self.request.found_backups.is_empty() { Ok(()) } else { self.ask_again(client).await }
+    }
+
+    /// Whether the plan lacks a selected snapshot that was found, as that of a leader of 0.6.0 does.
+    fn ignores(&self, id: &str) -> bool {
+        let is_selection = |backup: &VolumeBackup| backup.chosen && backup.snapshot.starts_with(id);
+        let volumes = self.plan.groups.iter().flat_map(recovery::volumes);
+        let mut planned = volumes.filter_map(|(volume, _)| volume.backup.as_ref());
+        self.search.found.iter().any(is_selection) && !planned.any(is_selection)
     }
 
     /// The groups without a problem.
@@ -106,7 +145,8 @@ impl Planned {
 pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
     let request = args.choices.request(client, lost_node(client, &args.node).await?).await?;
     let mut planned = Planned::ask(client, &args.node, request).await?;
-    Box::pin(planned.search_targets(client)).await?;
+    Box::pin(planned.search_targets(client, &args.choices)).await?;
+    check_selections(&args.choices, std::slice::from_ref(&planned))?;
 
     let plan = &planned.plan;
     show::plan(plan, args.choices.allow_empty)?;
@@ -136,7 +176,7 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
 /// Recovers the groups of a node that has been abandoned. `patience` is how long its replicated
 /// volumes may take to fail over.
 async fn carry_out(client: &Client, planned: &Planned, patience: Duration) -> Result<()> {
-    let Planned { attempt, request, plan, may_miss_backups } = planned;
+    let Planned { attempt, request, plan, search } = planned;
 
     // A group with a problem cannot be recovered. It is skipped if it has nothing to restore and no
     // service uses it. All other groups are required for the command to succeed.
@@ -158,7 +198,7 @@ async fn carry_out(client: &Client, planned: &Planned, patience: Duration) -> Re
             show::next_step(plan);
             Ok(())
         }
-        0 if *may_miss_backups => Err(CliError::Failed(format!(
+        0 if !search.failures.is_empty() => Err(CliError::Failed(format!(
             "cannot {attempt}: a target that could not be searched may hold backups of the \
              skipped volumes\nhint: repair the target and run this command again, before you give \
              them up"

@@ -7,9 +7,9 @@ use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::volume_location::Status;
 use wire::swarm::v1::{ListLocalVolumesRequest, PromoteMirrorRequest, StartOperationRequest};
 
-use super::operation::perform;
+use super::operation::{perform, start};
 use super::{host_paths, promote};
-use crate::client::{Client, call};
+use crate::client::Client;
 use crate::error::Result;
 use crate::member_sets::{MemberArgs, Scope};
 use crate::volume::names;
@@ -62,7 +62,7 @@ pub(super) async fn run(client: &Client, mut args: MoveArgs) -> Result<()> {
     args.members.give_for_slot(client, Scope::Volume, &args.volume, request.slot).await?;
     if args.detach {
         let attempt = format!("move volume {}", args.volume);
-        return out::print(&call(&attempt, client.backups().start(request)).await?.id);
+        return out::print(&start(client, &attempt, request).await?.id);
     }
     move_and_wait(client, request).await?;
     out::print(&args.volume)

@@ -15,8 +15,21 @@ pub(crate) async fn perform(
     attempt: &str,
     request: StartOperationRequest,
 ) -> Result<OperationStatus> {
-    let started = call(attempt, client.backups().start(request)).await?;
+    let started = start(client, attempt, request).await?;
     follow(client, attempt, started).await
+}
+
+/// Starts an operation, and prints the leader's warning about it.
+pub(crate) async fn start(
+    client: &Client,
+    attempt: &str,
+    request: StartOperationRequest,
+) -> Result<OperationStatus> {
+    let started = call(attempt, client.backups().start(request)).await?;
+    if !started.warning.is_empty() {
+        out::note_with_hints(&format!("warning: {}", started.warning));
+    }
+    Ok(started)
 }
 
 /// Starts an operation once the running backups of its volumes have ended.

@@ -23,6 +23,8 @@ fn held_volume(state: &State, copy: &HeldCopy) -> pb::HeldVolume {
             time_ns: backup.time.0,
             dump: backup.is_dump,
             snapshot: backup.snapshot.clone(),
+            chosen: backup.is_chosen,
+            architecture: backup.architecture.clone(),
         }),
         other_copies: others.map(|node| state.node_name(*node)).collect(),
         slots: copy.slots.iter().copied().collect(),

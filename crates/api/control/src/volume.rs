@@ -15,6 +15,7 @@ mod groups;
 mod list;
 mod problems;
 pub mod replication;
+pub mod setbacks;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -156,6 +157,11 @@ pub fn pin(
     request: &pb::PinVolumeRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::PinVolumeResponse> {
+    // A pin with a flag asks for more than the data that is there.
+    if !request.allow_empty && !request.all_slots && setbacks::accept(draft, request)? {
+        return Ok(pb::PinVolumeResponse::default());
+    }
+
     replication::check_pin(draft.state(), &request.name)?;
     if request.all_slots {
         return copies::pin_all_slots(draft, request, entropy);
@@ -202,6 +208,9 @@ pub fn pin(
     }
     if let Some(stored) = stored {
         claim.abandoned = generations::abandoned_after_pin(&state, stored, node);
+        if stored.node == node && stored.origin() == claim.origin() {
+            claim.history = stored.history.clone();
+        }
     }
 
     let action =

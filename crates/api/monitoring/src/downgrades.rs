@@ -53,9 +53,7 @@ fn ends_in_downgrade(state: &State, service: &Service, trail: &Trail<'_>, now: T
     let Some(last) = trail.last().filter(|last| last.image == image) else {
         return false;
     };
-    let is_updated_since =
-        service.update_status.as_ref().is_some_and(|update| update.started_at > last.started_at);
-    if is_updated_since || now.since(last.started_at) > REPORT_TIME {
+    if is_updated_since(state, service, trail) || now.since(last.started_at) > REPORT_TIME {
         return false;
     }
 
@@ -74,6 +72,22 @@ fn ends_in_downgrade(state: &State, service: &Service, trail: &Trail<'_>, now: T
                 || was_released_before(state, &service.spec, replaced)
         }
     }
+}
+
+/// Returns whether the service has been updated after its image had returned to the data.
+fn is_updated_since(state: &State, service: &Service, trail: &Trail<'_>) -> bool {
+    let (Some(update), [.., replaced, last]) = (&service.update_status, trail.writers.as_slice())
+    else {
+        return false;
+    };
+
+    // A task that has outlived a one-off command counts as the writer from the next change of its
+    // service. The update that follows from that change is the first start on the migrated data.
+    let is_between =
+        |created_at| replaced.started_at < created_at && created_at < update.started_at;
+    let has_started_before = replaced.has_run
+        || state.tasks().of_service(service.id).any(|task| is_between(task.meta.created_at));
+    update.started_at > last.started_at && has_started_before
 }
 
 /// Decides for data that has no record of its writers.

@@ -7,6 +7,7 @@ use control::ca::certificate::REFUSED_AS_EXPIRED;
 use control::hint;
 use control::network::data_path::may_send_cleartext;
 use control::service::{TaskCounts, rollback};
+use control::volume::setbacks::{WENT_BACKWARDS, is_setback};
 use leadership::member::Member;
 use types::data_path::TrafficEncryption;
 use types::replication::ReplicationState;
@@ -268,8 +269,8 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
             (volume.mirror.iter()).any(|group| group.state == ReplicationState::Unavailable.name());
         problems.extend(volume.problems.iter().map(|found| {
             let kind = format!("volume-{}", found.kind);
-            let is_critical =
-                found.kind == "missing" || (found.kind == "replication" && is_unavailable);
+            let is_critical = ["missing", WENT_BACKWARDS].contains(&found.kind.as_str())
+                || (found.kind == "replication" && is_unavailable);
             Problem {
                 hint: found.hint.clone(),
                 ..problem(&kind, is_critical, ("volume", &volume.name), &found.message)
@@ -285,9 +286,12 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
         });
     }
 
-    for health in
-        control::volume::backup::health(state, now).iter().filter(|h| !h.problem.is_empty())
-    {
+    for health in control::volume::backup::health(state, now) {
+        // A setback has been reported above, as a problem of its volume.
+        if health.problem.is_empty() || is_setback(&health) {
+            continue;
+        }
+
         let volume = Some(health.volume.as_str()).filter(|name| !name.is_empty());
         let name = format!("{}/{}", health.target, volume.unwrap_or("cluster"));
         // Omit the cause, which may quote a dump command's output. Viewers must not see that.

@@ -12,7 +12,9 @@ use types::{
     host_path, image_volume, seed,
 };
 use volume_claims::{FIRST_COPY, ImageData, named_volumes};
-use volume_operations::{Copies, LastBackup, OperationRequest, RequestKind, RestoreRequest};
+use volume_operations::{
+    Copies, LastBackup, OperationRequest, RequestKind, RestoreRequest, setbacks,
+};
 
 use crate::{Result, refuse, services_of};
 
@@ -107,6 +109,12 @@ impl<'a> Backups<'a> {
 
     /// An empty database passes its health check, so a volume without a backup is refused.
     fn source(&self, volume: &str, shown: &str) -> Result<Source> {
+        // Neither the last good backup nor a later one is known to be the application's data.
+        let mut claims = self.state.claims_of(volume);
+        if let Some(setback) = claims.find_map(|claim| setbacks::describe(self.state, claim)) {
+            return refuse(setback.to_string());
+        }
+
         let home = self.state.claims_of(volume).next().map(|claim| claim.node);
         let held = home
             .and_then(|node| self.copies.on(node).into_iter().find(|held| held.volume == volume));
@@ -126,7 +134,8 @@ impl<'a> Backups<'a> {
 }
 
 /// Returns a node for each volume of a copy, or why there is none. A volume goes to the node of its
-/// source, where its service is known to fit. All others go to one node, and so stay together.
+/// source, where its service is known to fit. All others go to one node of their architecture,
+/// and so stay together.
 pub(crate) fn choose_nodes(
     state: &State,
     sources: &Sources,
@@ -141,7 +150,9 @@ pub(crate) fn choose_nodes(
         .collect();
 
     let choose = |(name, source): (&String, &Source)| {
-        let node = usable.get(&source.home).or(usable.first())?;
+        let architecture = |id: NodeId| state.nodes().get(id)?.architecture();
+        let is_alike = |id: &&NodeId| architecture(**id) == architecture(source.home);
+        let node = usable.get(&source.home).or(usable.iter().find(is_alike)).or(usable.first())?;
         Some((name.clone(), *node))
     };
     sources.iter().map(choose).collect::<Option<_>>().ok_or_else(|| {

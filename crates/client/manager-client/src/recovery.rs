@@ -3,83 +3,18 @@
 //! The leader's plan divides the node's volumes into *groups*, each of which is recovered together
 //! on one destination. A *target* is a location that stores backups.
 
+mod search;
+
 use types::Timestamp;
-use types::message::NO_REPOSITORY;
 use wire::swarm::v1::recovered_volume::Source;
-use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{
-    AbandonNodeRequest, HeldVolume, OperationStatus, RecoveryGroup, RecoveryPlan, RecoveryRequest,
-    StartOperationRequest, VolumeBackup,
+    AbandonNodeRequest, HeldVolume, OperationStatus, RecoveryGroup, RecoveryRequest,
 };
 
+pub use self::search::{Search, search_backups};
 use crate::client::{Client, call};
-use crate::error::{CliError, Result};
-use crate::operation;
+use crate::error::Result;
 use crate::out::human;
-
-/// The result of looking for backups in the targets.
-#[derive(Debug, Default)]
-pub struct Search {
-    /// The newest backup of each volume in each target.
-    pub found: Vec<VolumeBackup>,
-    /// The targets that could not be searched, each with the cause.
-    pub failures: Vec<(String, CliError)>,
-}
-
-/// Looks for backups of the volumes that the plan shows without one. A cluster state that was
-/// itself restored knows nothing about the backups that were taken after it.
-pub async fn unrecorded_backups(client: &Client, plan: &RecoveryPlan) -> Search {
-    let mut copies = Vec::new();
-    for (volume, _) in plan.groups.iter().flat_map(volumes) {
-        if volume.backup.is_none() {
-            copies.extend(volume.slots.iter().map(|slot| (volume.name.clone(), *slot)));
-        }
-    }
-
-    let mut search = Search::default();
-    for target in &plan.targets {
-        for (volume, slot) in &copies {
-            match newest(client, target, volume, *slot).await {
-                Ok(backup) => search.found.extend(backup),
-                Err(error) if error.to_string().contains(NO_REPOSITORY) => {}
-                Err(error) => {
-                    // A target that is unreachable would delay the recovery for each volume.
-                    search.failures.push((target.clone(), error));
-                    break;
-                }
-            }
-        }
-    }
-    search
-}
-
-async fn newest(
-    client: &Client,
-    target: &str,
-    volume: &str,
-    slot: u64,
-) -> Result<Option<VolumeBackup>> {
-    let request = StartOperationRequest {
-        kind: Kind::List.into(),
-        volume: volume.to_owned(),
-        target: target.to_owned(),
-        slot,
-        ..<_>::default()
-    };
-    let attempt = format!("look for a backup of volume {volume} in target {target}");
-    let started = call(&attempt, client.backups().start(request)).await?;
-    let listed = operation::follow(client, &attempt, started, |_| {}).await?;
-
-    let newest = listed.outcome.unwrap_or_default().snapshots.pop();
-    Ok(newest.map(|snapshot| VolumeBackup {
-        volume: volume.to_owned(),
-        slot,
-        target: target.to_owned(),
-        time_ns: snapshot.time_ns,
-        dump: snapshot.dump,
-        snapshot: snapshot.id,
-    }))
-}
 
 /// Ends the leader's wait for a node that the user has declared to be off.
 ///
@@ -123,7 +58,7 @@ pub fn is_skipped(group: &RecoveryGroup) -> bool {
             .all(|(volume, source)| volume.services.is_empty() && source == Source::Empty)
 }
 
-/// Describes the age and the target of a volume's newest backup.
+/// Describes the age and the target of the backup that a volume is recovered from.
 pub fn newest_backup(volume: &HeldVolume, now: Timestamp) -> String {
     let Some(backup) = &volume.backup else {
         return "none".to_owned();

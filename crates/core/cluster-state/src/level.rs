@@ -7,6 +7,7 @@ use std::sync::Arc;
 use types::Task;
 use types::backup::Method;
 use types::claim::VolumePolicy;
+use types::data_history::{DataHistory, HistoryReport, Position, Standing};
 use types::data_path::{DataPath, TrafficEncryption};
 use types::level::{
     NEWEST, OLDEST, PREVIOUS_KEYS, STORED_IMAGES, TYPED_EVICTIONS, TYPED_REASONS, VOLUME_CLAIMS,
@@ -147,6 +148,7 @@ fn service_level(service: &types::Service) -> Option<u32> {
 /// Returns the level of the fields that an object has gained after its kind was introduced.
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
+        _ if has_data_history(object) => Some(types::level::DATA_HISTORY),
         _ if has_writers(object) => Some(types::level::WRITERS),
         Object::Cluster(cluster) if !cluster.mutes.is_empty() => Some(types::level::MUTES),
         Object::Cluster(cluster) if cluster.kept_logs != Default::default() => {
@@ -220,6 +222,21 @@ fn webhook_level(webhook: &types::webhook::Webhook) -> Option<u32> {
         Some(types::level::ALERT_CHANNELS)
     } else {
         (webhook.is_text_only || webhook.is_failing).then_some(types::level::WEBHOOK_DELIVERY)
+    }
+}
+
+fn has_data_history(object: &Object) -> bool {
+    match object {
+        Object::Claim(claim) => claim.history != DataHistory::default(),
+        Object::Operation(operation) => {
+            operation.outcome.history != HistoryReport::default()
+                || operation.outcome.snapshots.iter().any(|snapshot| {
+                    snapshot.position != Position::default()
+                        || snapshot.standing != Standing::Ordinary
+                        || !snapshot.architecture.is_empty()
+                })
+        }
+        _ => false,
     }
 }
 

@@ -233,6 +233,10 @@ pub const INNER_VOLUMES: u32 = 6;
 /// taken outside a release, and taken again. Nodes report the writes to superseded copies.
 pub const WRITERS: u32 = 6;
 
+/// Backups have positions and architectures, and claims record restores and data that has gone
+/// backwards.
+pub const DATA_HISTORY: u32 = 7;
+
 /// A listing of the cluster state's backups names all repositories of its target.
 pub const REPOSITORY_LISTS: u32 = 6;
 

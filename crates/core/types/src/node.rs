@@ -210,6 +210,14 @@ pub fn normalize_arch(arch: &str) -> String {
     }
 }
 
+impl Node {
+    /// Returns its architecture as image platforms name it, or `None` if it has not reported one.
+    pub fn architecture(&self) -> Option<String> {
+        let reported = &self.description.as_ref()?.platform.architecture;
+        (!reported.is_empty()).then(|| normalize_arch(reported))
+    }
+}
+
 /// A container engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EngineDescription {

@@ -3,6 +3,7 @@
 
 pub mod backup;
 pub mod claim;
+pub mod data_history;
 pub mod generation;
 pub mod host_path;
 pub mod image_volume;

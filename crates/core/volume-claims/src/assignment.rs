@@ -1,6 +1,7 @@
 //! Creates and updates claims when a task is assigned to a node.
 
 use cluster_state::{Action, Guard, State, Step};
+use types::data_history::DataHistory;
 use types::{Claim, ClaimId, Entropy, NodeId, Task};
 
 use crate::generations::{Data, next_generation};
@@ -91,6 +92,7 @@ fn after_assignment(
         generation: next_generation(view, claim, Data::Other),
         writers: Vec::new(),
         abandoned: Vec::new(),
+        history: DataHistory::default(),
         ..next
     }
 }

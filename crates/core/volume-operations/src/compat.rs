@@ -2,6 +2,7 @@
 
 use cluster_state::State;
 use types::Operation;
+use types::data_history::{HistoryReport, Position, Standing};
 use types::operation::{Integrity, OperationKind, OperationOutcome, Phase};
 
 /// Returns the release that a node needs for an operation. An older node does not respond to it.
@@ -30,6 +31,14 @@ pub(crate) fn fit_to_level(view: &State, outcome: &mut OperationOutcome) {
     if view.feature_level() < types::level::WRITERS {
         for snapshot in &mut outcome.snapshots {
             snapshot.images.clear();
+        }
+    }
+    if view.feature_level() < types::level::DATA_HISTORY {
+        outcome.history = HistoryReport::default();
+        for snapshot in &mut outcome.snapshots {
+            snapshot.position = Position::default();
+            snapshot.standing = Standing::Ordinary;
+            snapshot.architecture.clear();
         }
     }
     if view.feature_level() < types::level::REPOSITORY_LISTS {

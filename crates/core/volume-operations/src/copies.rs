@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use types::backup::Method;
+use types::data_history::StoredBackup;
 use types::operation::OperationKind;
 use types::{Claim, NodeId, Operation, Service, Timestamp, host_path, image_volume};
 use volume_claims::ImageData;
@@ -11,7 +12,7 @@ use volume_claims::ImageData;
 use crate::history::History;
 use crate::schedule::{FIRST_COPY, Subject, lasting_services, tasks_of};
 
-/// The newest backup of a copy.
+/// The backup with the data that a copy had last.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LastBackup {
     /// Slot of the claim that was backed up.
@@ -24,6 +25,10 @@ pub struct LastBackup {
     pub is_dump: bool,
     /// ID of the snapshot.
     pub snapshot: String,
+    /// The architecture of the node that took it; empty if that is unknown.
+    pub architecture: String,
+    /// Whether a client has chosen it from the repository, so that exactly this one is restored.
+    pub is_chosen: bool,
 }
 
 /// The data of one volume on one node. Replicas on that node share it, each with its own claim.
@@ -82,6 +87,14 @@ impl<'a> Copies<'a> {
             copies.backups.entry(repository.subject).or_default().extend(success);
         }
 
+        // A restore discards the data of the later backups.
+        for claim in view.claims().iter() {
+            if let Some(restored) = crate::data_history::restored_backup(view, claim) {
+                let subject = (claim.volume.clone(), claim.slot);
+                copies.backups.insert(subject, vec![restored_backup(restored, claim.slot)]);
+            }
+        }
+
         for service in lasting_services(view) {
             if volume_claims::may_have_claims(&service.spec) {
                 copies.add_service(service);
@@ -110,13 +123,24 @@ impl<'a> Copies<'a> {
         }
     }
 
-    /// Adds a backup of which the cluster state has no record. One that is older than the claim is
-    /// ignored, because it belongs to an earlier volume with the same name.
-    pub fn add_backup(&mut self, volume: &str, backup: LastBackup) {
-        let claim = self.view.claim(volume, backup.slot);
-        if claim.is_some_and(|claim| claim.meta.created_at <= backup.time) {
-            let subject = (volume.to_owned(), backup.slot);
-            self.backups.entry(subject).or_default().push(backup);
+    /// Adds a backup that a client has found on a target. A chosen one replaces the others. Any
+    /// other is ignored if it is older than the claim, because it belongs to an earlier volume with
+    /// the same name.
+    pub fn add_backup(&mut self, volume: &str, mut backup: LastBackup) {
+        let Some(claim) = self.view.claim(volume, backup.slot) else {
+            return;
+        };
+        let known = self.backups.entry((volume.to_owned(), backup.slot)).or_default();
+
+        // The date of the snapshot is from its node's clock, which may have been wrong.
+        if let Some(recorded) = known.iter().find(|known| known.snapshot == backup.snapshot) {
+            backup.time = recorded.time;
+        }
+
+        if backup.is_chosen {
+            *known = vec![backup];
+        } else if claim.meta.created_at <= backup.time {
+            known.push(backup);
         }
     }
 
@@ -214,6 +238,20 @@ fn last_backup(operation: &Operation, slot: u64) -> LastBackup {
             OperationKind::Backup { method: Method::Command { .. }, .. }
         ),
         snapshot: snapshot.map(|snapshot| snapshot.id.clone()).unwrap_or_default(),
+        architecture: snapshot.map(|snapshot| snapshot.architecture.clone()).unwrap_or_default(),
+        is_chosen: false,
+    }
+}
+
+fn restored_backup(StoredBackup { target, snapshot }: &StoredBackup, slot: u64) -> LastBackup {
+    LastBackup {
+        slot,
+        target: target.clone(),
+        time: snapshot.time,
+        is_dump: snapshot.is_dump,
+        snapshot: snapshot.id.clone(),
+        architecture: snapshot.architecture.clone(),
+        is_chosen: false,
     }
 }
 

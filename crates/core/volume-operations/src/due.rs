@@ -30,9 +30,9 @@ const FIRST_RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// How long a task runs before its first dump. A new database accepts no connections at first.
 const FIRST_DUMP_DELAY: Duration = Duration::from_secs(30);
 
-/// How long after an undo its backup begins. The backup pauses the containers, and would refuse the
-/// command with which a user or a script checks the restored data.
-const UNDO_DELAY: Duration = Duration::from_secs(20);
+/// How long after a restore or an undo its backup begins. The backup pauses the containers, and
+/// would refuse the command with which a user or a script checks the restored data.
+const RESTORE_DELAY: Duration = Duration::from_secs(20);
 
 /// How long a snapshot waits for a busy volume that it should be captured with.
 const COMPANION_WAIT_MAX: Duration = Duration::from_secs(30 * 60);
@@ -127,6 +127,15 @@ impl Candidate<'_> {
             && member_using(view, &self.subject).is_some()
     }
 
+    /// Whether no backup has been tried since a user restored or accepted the data.
+    fn has_untried_choice(&self) -> bool {
+        self.schedule.claim.is_some_and(|claim| {
+            let is_earlier =
+                |failure: &Operation| failure.meta.created_at <= claim.history.chosen_at;
+            self.latest.predates_choice(claim) && self.latest.failure.is_none_or(is_earlier)
+        })
+    }
+
     fn is_untried(&self) -> bool {
         self.latest.success.is_none() && self.latest.failure.is_none()
     }
@@ -176,9 +185,10 @@ fn members_to_start<'c, 'a>(
         return Vec::new();
     };
 
-    // A volume's first backup includes the rest of its group, so that all share a restore point. A
-    // retry does not, because the extra snapshots would make retention delete older ones.
-    let takes_all = ready().any(|member| member.is_untried());
+    // The first backup of a volume, or of its restored data, includes the rest of its group, so
+    // that all share a restore point. A retry does not, because the extra snapshots would make
+    // retention delete older ones.
+    let takes_all = ready().any(|member| member.is_untried() || member.has_untried_choice());
 
     let has_busy_member = group.iter().any(|member| member.is_busy);
     if has_busy_member && !has_passed(due_since.plus(COMPANION_WAIT_MAX), now, plan) {
@@ -239,8 +249,11 @@ fn next_run(
             earliest(regular, due_after_changes(view, history, success))
         }
         (Some(success), _) => {
-            let after_undo = undone_since(view, success).map(|time| time.plus(UNDO_DELAY));
-            let outdated = earliest(damage_found(latest), after_undo);
+            let chosen = schedule.claim.filter(|claim| latest.predates_choice(claim));
+            let chosen_at = chosen.map(|claim| claim.history.chosen_at);
+            let replaced_at = earliest(undone_since(view, success), chosen_at);
+            let after_restore = replaced_at.map(|time| time.plus(RESTORE_DELAY));
+            let outdated = earliest(damage_found(latest), after_restore);
             earliest(scheduled_after(success.meta.created_at), outdated)
         }
         (None, Some(_)) => Some(schedule.since),

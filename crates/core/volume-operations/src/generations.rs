@@ -22,11 +22,11 @@ pub(crate) fn check_current(view: &State, claim: &Claim) -> Result<()> {
 /// Returns the generation of a claim whose data a restore has replaced.
 pub(crate) fn after_restore(view: &State, claim: &Claim, outcome: &OperationOutcome) -> Generation {
     let mut origins = outcome.snapshots.iter().map(|snapshot| &snapshot.origin);
-    if origins
-        .all(|origin| crate::compat::is_unreported_origin(origin) || *origin == claim.origin())
-    {
-        next_generation(view, claim, Data::Same)
-    } else {
-        next_generation(view, claim, Data::Restored)
-    }
+    let is_own = origins
+        .all(|origin| crate::compat::is_unreported_origin(origin) || *origin == claim.origin());
+    let mut next = next_generation(view, claim, if is_own { Data::Same } else { Data::Restored });
+
+    // The repository may know a later generation than a restored cluster state does.
+    next.number = next.number.max(outcome.history.position.generation);
+    next
 }

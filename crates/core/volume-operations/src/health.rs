@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cluster_state::State;
 use types::backup::INCOMPLETE_PREFIX;
+use types::data_history::Cause;
 use types::operation::{Integrity, OperationKind};
 use types::{Operation, Timestamp};
 
@@ -14,6 +15,12 @@ use crate::schedule::{Scheduled, Subject, jobs};
 
 /// A backup is overdue if it has not succeeded this long after it was due.
 const OVERDUE_AFTER: Duration = Duration::from_secs(2 * 3_600);
+
+/// The kind of problem of a volume whose data has gone backwards.
+pub const BACKWARDS: &str = "backwards";
+
+/// The kind of problem of a volume whose data may have gone backwards.
+pub const UNPROVEN: &str = "unproven";
 
 /// The state of the backups of one volume, or of the cluster state, on one target.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +47,7 @@ pub struct BackupStatus {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupProblem {
     /// The machine-readable kind: `invalid`, `failed`, `overdue`, `damaged`, `repaired`,
-    /// `unchecked`, `retention` or `missing`.
+    /// `unchecked`, `retention`, `missing`, [`BACKWARDS`] or [`UNPROVEN`].
     pub kind: &'static str,
     /// The message for users, which may end with a `hint:` line.
     pub message: String,
@@ -145,6 +152,14 @@ fn evaluate(
     };
     let problem = finding.map(|finding| finding.about(&repository.subject));
 
+    // The volume reports a setback too, so here it must not hide that no backup is taken.
+    let is_stalled =
+        matches!(timing, Timing::Invalid(_)) || latest.failure.is_some() || overdue_since.is_some();
+    let problem = match find_setback(view, &repository.subject) {
+        Some(setback) if !is_stalled => Some(setback),
+        _ => problem,
+    };
+
     let Repository { subject: (volume, slot), target } = repository;
     let began = |operation: &Operation| operation.meta.created_at;
     BackupStatus {
@@ -170,6 +185,15 @@ fn due_at(
     let since = latest.success.map_or(schedule.since, |success| success.meta.created_at);
     let started = backup.map(|backup| backup.meta.created_at);
     started.or_else(|| schedule.calendar.next_after(since))
+}
+
+fn find_setback(view: &State, (volume, slot): &Subject) -> Option<BackupProblem> {
+    let claim = view.claim(volume, *slot)?;
+    let kind = match claim.history.setback.as_ref()?.cause {
+        Cause::OlderDisk | Cause::Emptied => BACKWARDS,
+        Cause::NoRecord => UNPROVEN,
+    };
+    Some(BackupProblem { kind, message: crate::setbacks::describe(view, claim)?.to_string() })
 }
 
 fn find_damage(latest: Latest<'_>) -> Option<Finding> {

@@ -8,14 +8,15 @@
 //! - A *target* is a place for backups, such as a bucket. It has one *repository* for each subject.
 //! - A *check* searches a repository for damage. A *trial restore* unpacks one backup into
 //!   temporary files.
-//! - *Background* operations are checks and a subject's first scheduled backup. They start at times
-//!   that the user does not expect, so they give way when the user asks for another operation.
+//! - *Background* operations are checks, a subject's first scheduled backup, and the first one
+//!   after a restore. They start at times that the user does not expect, so they give way when the
+//!   user asks for another operation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use types::operation::{Integrity, OperationKind, Phase, Verify};
-use types::{Operation, OperationId};
+use types::{Claim, Operation, OperationId};
 
 use crate::schedule::Subject;
 
@@ -70,6 +71,11 @@ impl<'a> Latest<'a> {
         }
     }
 
+    /// Whether a user has restored or accepted the claim's data since the last backup began.
+    pub(crate) fn predates_choice(self, claim: &Claim) -> bool {
+        self.success.is_some_and(|backup| backup.meta.created_at <= claim.history.chosen_at)
+    }
+
     fn all(self) -> impl Iterator<Item = &'a Operation> {
         let backups = [self.success, self.failure];
         let checks = [self.check, self.failed_check, self.trial_restore, self.integrity_report];
@@ -97,7 +103,7 @@ impl<'a> History<'a> {
         let mut history = Self::default();
         for operation in operations {
             if operation.is_active() {
-                history.add_active(operation);
+                history.add_active(view, operation);
             } else {
                 history.add_ended(view, operation);
             }
@@ -105,7 +111,7 @@ impl<'a> History<'a> {
         history
     }
 
-    fn add_active(&mut self, operation: &'a Operation) {
+    fn add_active(&mut self, view: &State, operation: &'a Operation) {
         // These occupy no subject. `Check` only tests the access to a target, `List` only reads
         // from one, and a local snapshot fails by itself if its volume is moved or restored.
         if matches!(
@@ -119,7 +125,7 @@ impl<'a> History<'a> {
         if let Some(moved) = operation.as_move() {
             // A move takes along all volumes that must stay on one node.
             self.active.extend(moved.claims.iter().map(|subject| (subject.clone(), operation)));
-        } else if self.is_background(&subject, operation) {
+        } else if self.is_background(view, &subject, operation) {
             self.background.insert(subject, operation);
         } else {
             self.active.insert(subject, operation);
@@ -138,13 +144,16 @@ impl<'a> History<'a> {
         }
     }
 
-    fn is_background(&self, subject: &Subject, operation: &Operation) -> bool {
+    fn is_background(&self, view: &State, subject: &Subject, operation: &Operation) -> bool {
         match operation.work {
             OperationKind::Verify(Verify::Repository { .. }) => true,
             OperationKind::Backup { retention, .. } => {
                 // A backup on demand has no retention policy.
                 let is_scheduled = retention.is_some();
-                is_scheduled && self.latest(subject, &operation.target).success.is_none()
+                let latest = self.latest(subject, &operation.target);
+                let claim = view.claim(&subject.0, subject.1);
+                let follows_choice = claim.is_some_and(|claim| latest.predates_choice(claim));
+                is_scheduled && (latest.success.is_none() || follows_choice)
             }
             _ => false,
         }
@@ -189,7 +198,7 @@ pub fn has_predecessor(view: &State, backup: &Operation) -> bool {
 
 /// Whether a backup is of today's volume and target, and not of removed ones with the same names.
 /// The age of a volume is that of its *claim*, the record of the node that has its data.
-fn is_current(view: &State, backup: &Operation) -> bool {
+pub(crate) fn is_current(view: &State, backup: &Operation) -> bool {
     let is_older = |meta: types::Meta| meta.created_at <= backup.meta.created_at;
     let claim = view.claim(&backup.volume, backup.slot);
     let is_cluster_state = backup.volume.is_empty();

@@ -11,16 +11,19 @@
 //! - [`captured_together`]: which backups share one pause.
 //! - [`snapshots`]: the local snapshots that a release takes before an upgrade.
 //! - [`health`]: which backups have failed, are overdue or are damaged.
+//! - [`known_history`] and [`setbacks`]: the order of backups, and data that has gone backwards.
 //! - [`Copies`] and [`Recovery`]: what a node holds, and how that is recovered after its loss.
 //!
 //! A *target* is a location that stores backups. A *subject* is what gets backed up: one copy of a
 //! volume, or the cluster state. A restore or move *holds* a volume so that no task is placed with
 //! it, stops the volume's tasks, and then lets the node *swap* the new data in.
 
+mod architectures;
 mod checks;
 mod compat;
 mod controller;
 mod copies;
+mod data_history;
 mod due;
 mod generations;
 mod health;
@@ -37,15 +40,18 @@ mod request;
 mod restore_group;
 mod restored_images;
 mod schedule;
+pub mod setbacks;
 mod settings;
 pub mod snapshots;
 mod state_backups;
 #[cfg(test)]
 mod tests;
 
+pub use architectures::architecture_warning;
 pub use controller::BackupController;
 pub use copies::{Copies, HeldCopy, LastBackup, rejoined_holder};
-pub use health::{BackupProblem, BackupStatus, health};
+pub use data_history::{KnownHistory, known_history, recorded_number};
+pub use health::{BACKWARDS, BackupProblem, BackupStatus, UNPROVEN, health};
 pub use history::has_predecessor;
 pub use member_sets::check_member_pin;
 pub use moment::captured_together;

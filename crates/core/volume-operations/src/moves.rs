@@ -16,6 +16,7 @@ use types::operation::{Move, OperationKind, OperationOutcome, Phase};
 use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Refusal, Task};
 use volume_claims::{Data, Group, next_generation, single_namespace};
 
+use crate::architectures::warning_between;
 use crate::generations::check_current;
 use crate::history::History;
 use crate::progress::fail;
@@ -290,7 +291,7 @@ pub(crate) fn unmet_constraint<'a>(task: &'a Task, node: &Node) -> Option<&'a St
         .find(|text| !constraint::check_all(std::slice::from_ref(*text), node))
 }
 
-/// Returns the least loaded node that can take a move.
+/// Returns the least loaded node that can take a move, if possible of the same architecture.
 fn choose_destination(view: &State, moved: &Move, avoided: &BTreeSet<NodeId>) -> Result<NodeId> {
     let mut candidates: Vec<_> = view
         .nodes()
@@ -300,7 +301,8 @@ fn choose_destination(view: &State, moved: &Move, avoided: &BTreeSet<NodeId>) ->
     candidates.sort_by_cached_key(|node| {
         let claims = view.claims().iter().filter(|claim| claim.node == node.id).count();
         let tasks = view.tasks().on_node(node.id).filter(|task| task.is_runnable()).count();
-        (!node.accepts_tasks(), claims, tasks)
+        let changes_architecture = warning_between(view, moved.from, node.id).is_some();
+        (!node.accepts_tasks(), changes_architecture, claims, tasks)
     });
 
     let mut first_cause = None;

@@ -6,8 +6,8 @@ use types::operation::{OperationOutcome, Phase};
 use types::{Claim, ClaimId, Entropy, NodeId, Operation, Refusal};
 
 use crate::generations::after_restore;
-use crate::restored_images;
 use crate::snapshots::{self, Part};
+use crate::{architectures, data_history, restored_images, setbacks};
 
 /// The action that ends an operation with a failure.
 pub(crate) fn fail(operation: &Operation, message: String) -> Action {
@@ -48,16 +48,25 @@ pub fn report(
     }
 
     let mut next = Operation { phase, outcome, ..operation.clone() };
-    if phase == Phase::Done
-        && let Some(warning) = restored_images::warning(view, &next)
-    {
-        next.outcome.message = warning;
-    }
+    let of_claim = match phase {
+        Phase::Done if replaces_data => {
+            add_restore_warnings(view, &mut next);
+            Some(claim_restored(view, &next, entropy))
+        }
+        Phase::Done => setbacks::after_operation(view, &next),
+        _ => None,
+    };
+    of_claim.into_iter().chain([Action::Update(next.into())]).collect()
+}
 
-    let commit =
-        (replaces_data && phase == Phase::Done).then(|| claim_restored(view, &next, entropy));
-    let advance = Action::Update(next.into());
-    commit.into_iter().chain([advance]).collect()
+fn add_restore_warnings(view: &State, restore: &mut Operation) {
+    let of_images = restored_images::warning(view, restore);
+    let of_architecture = architectures::warning_after_restore(view, restore);
+
+    let warnings: Vec<_> = of_images.into_iter().chain(of_architecture).collect();
+    if !warnings.is_empty() {
+        restore.outcome.message = warnings.join("\nwarning: ");
+    }
 }
 
 /// Returns the action that binds a restored volume to the node that now has its data.
@@ -65,11 +74,13 @@ fn claim_restored(view: &State, operation: &Operation, entropy: &mut dyn Entropy
     let Operation { ref volume, slot, node, .. } = *operation;
     match view.claim(volume, slot) {
         Some(known) => {
+            let generation = after_restore(view, known, &operation.outcome);
             let moved = Claim {
                 node,
                 created: true,
                 left_on: Vec::new(),
-                generation: after_restore(view, known, &operation.outcome),
+                history: data_history::after_restore(view, &known.history, operation, &generation),
+                generation,
                 writers: restored_images::record(view, operation),
                 abandoned: abandoned_copies(view, known, operation),
                 ..Claim::clone(known)
@@ -84,6 +95,8 @@ fn claim_restored(view: &State, operation: &Operation, entropy: &mut dyn Entropy
                 ..Claim::new(ClaimId::random(entropy), volume, slot, node)
             };
             new.generation = after_restore(view, &new, &operation.outcome);
+            new.history =
+                data_history::after_restore(view, &new.history, operation, &new.generation);
             Action::Create(new.into())
         }
     }

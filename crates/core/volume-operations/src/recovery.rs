@@ -165,11 +165,14 @@ impl Recovery {
 
         let requests = outermost.filter_map(|copy| {
             let backup = copy.backup.as_ref()?;
+            // Otherwise the node chooses, because the repository may have later backups.
+            let snapshot = if backup.is_chosen { backup.snapshot.clone() } else { String::new() };
             Some(OperationRequest {
                 volume: copy.volume.clone(),
                 slot: Some(backup.slot),
                 target: Some(backup.target.clone()),
                 kind: RequestKind::Restore(RestoreRequest {
+                    snapshot,
                     node: Some(to),
                     abandoned: Some(self.node),
                     ..RestoreRequest::default()

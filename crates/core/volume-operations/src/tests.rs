@@ -17,7 +17,9 @@ use types::{
 
 use crate::*;
 
+mod architectures;
 mod checks;
+mod data_history;
 mod first_backups;
 mod image_volumes;
 mod moments;

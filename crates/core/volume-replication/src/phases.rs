@@ -280,7 +280,7 @@ impl<'a> Decision<'a> {
             return None;
         }
         let colocated = colocated_with(view, self.group);
-        choose_node(view, &colocated, spec.size, &[spec.primary, standby.id]).ok()
+        choose_node(view, &colocated, spec.size, &[standby.id, spec.primary]).ok()
     }
 
     fn leave_switching(&mut self) -> Option<ReplicationGroup> {

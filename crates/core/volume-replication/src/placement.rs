@@ -75,7 +75,8 @@ pub(crate) fn rejects_copy(
     None
 }
 
-/// Returns the best node for a new copy: that with the fewest copies, and then the fewest tasks.
+/// Returns the best node for a new copy: that with the architecture of the primary, then with the
+/// fewest copies, and then the fewest tasks. `excluded` ends with the primary, if there is one.
 ///
 /// # Errors
 /// With the reasons of some nodes, if none of them fits.
@@ -85,13 +86,17 @@ pub(crate) fn choose_node(
     size: u64,
     excluded: &[NodeId],
 ) -> Result<NodeId, String> {
+    let primary = excluded.last().and_then(|id| view.nodes().get(*id));
+    let architecture = primary.and_then(|node| node.architecture());
+
     let mut ranked: Vec<_> =
         view.nodes().iter().filter(|node| !excluded.contains(&node.id)).collect();
     ranked.sort_by_cached_key(|node| {
         let copies = view.replication_groups().iter().filter(|group| group.spec.involves(node.id));
         let tasks = view.tasks().on_node(node.id).filter(|task| task.is_runnable());
         // Nodes that take no tasks come last, so that a refusal names the others.
-        (!node.accepts_tasks(), copies.count(), tasks.count())
+        let changes_architecture = architecture.is_some() && node.architecture() != architecture;
+        (!node.accepts_tasks(), changes_architecture, copies.count(), tasks.count())
     });
 
     let mut reasons = Vec::new();

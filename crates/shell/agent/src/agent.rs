@@ -17,6 +17,7 @@ use types::{NodeId, Task};
 use crate::clock::Clock;
 use crate::commands::CommandRunner;
 use crate::connect::{Connect, SessionFacts};
+use crate::data_age::EmptyAtCreation;
 use crate::database::{Database, DatabaseError, Writer};
 use crate::departure::Departure;
 use crate::event_loop::{EventLoop, Message};
@@ -137,6 +138,7 @@ impl Agent {
                 logs,
                 networks: config.networks.clone(),
                 session: channel.clone(),
+                empty_at_creation: EmptyAtCreation::default(),
             },
             writer,
             inbox,

@@ -13,6 +13,7 @@ use types::assignment::{AssignmentOptions, compares_files};
 use types::task::RestartCondition;
 use types::{Config, ConfigId, Secret, SecretId, Task, TaskId, TaskReason};
 
+use crate::data_age::EmptyAtCreation;
 use crate::drain;
 use crate::ingress::{self, Traffic};
 use crate::kept_files::{self, Comparison};
@@ -118,6 +119,7 @@ pub(crate) struct CommandRunner {
     pub(crate) networks: Option<Arc<dyn NetworkSink>>,
     /// The connection of the session, while there is one.
     pub(crate) session: watch::Receiver<Option<Channel>>,
+    pub(crate) empty_at_creation: EmptyAtCreation,
 }
 
 impl CommandRunner {
@@ -146,6 +148,9 @@ impl CommandRunner {
         command: Command,
         settings: CommandSettings,
     ) -> CommandOutcome {
+        if matches!(command, Command::Remove) {
+            self.empty_at_creation.forget(task);
+        }
         if let Some(logs) = &self.logs {
             logs.before(task, &command).await;
         }
@@ -211,6 +216,9 @@ impl CommandRunner {
 
     async fn prepare(&mut self, run: Run) -> Result<CommandOutcome, ExecError> {
         let run = self.resolve(run).await?;
+        let empty = Box::pin(start_check::empty_volumes(&*self.executor, &run)).await;
+        self.empty_at_creation.remember(run.id(), empty);
+
         match self.executor.prepare(&run).await {
             // The task ran and exited before the agent restarted. `start` reports the exit.
             Ok(()) | Err(ExecError::Exited(_)) => {
@@ -224,7 +232,9 @@ impl CommandRunner {
     async fn start(&mut self, run: Run) -> Result<CommandOutcome, ExecError> {
         let run = self.resolve(run).await?;
         let session = self.session.borrow().clone();
-        start_check::check(&*self.executor, session, &run).await?;
+        let empty = self.empty_at_creation.of(run.id());
+        start_check::check(&*self.executor, session, &run, empty).await?;
+        self.empty_at_creation.forget(run.id());
 
         let started = self.executor.start(&run).await?;
         if let Some(traffic) = &self.traffic {

@@ -15,6 +15,7 @@ mod commands;
 mod connect;
 mod convert;
 mod copy_records;
+mod data_age;
 mod database;
 mod departure;
 mod description;

@@ -12,9 +12,25 @@ use types::image_volume;
 use wire::swarm::v1::{CheckStartRequest, CheckStartResponse};
 
 use crate::copy_records::Homes;
+use crate::data_age;
 use crate::limits::CALL_TIMEOUT;
 
-/// Asks the leader, and stores its records before the task can write.
+/// Returns the task's named volumes that hold no file. Call it before its container is created.
+pub(crate) async fn empty_volumes(executor: &dyn Executor, run: &TaskRun) -> Vec<String> {
+    match executor.volumes() {
+        Some(volumes) if may_have_claims(run) => {
+            data_age::empty_volumes(named_volumes(volumes, run).await.unwrap_or_default()).await
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn may_have_claims(run: &TaskRun) -> bool {
+    run.task.service_id.is_some() && !run.task.service_spec.mode.is_global()
+}
+
+/// Asks the leader, and stores its records before the task can write. `empty_volumes` are those
+/// that were empty before its container was created.
 ///
 /// # Errors
 /// [`ExecError::Retry`] while a copy is superseded or awaits its snapshot, and while no leader
@@ -23,23 +39,26 @@ pub(crate) async fn check(
     executor: &dyn Executor,
     session: Option<Channel>,
     run: &TaskRun,
+    mut empty_volumes: Vec<String>,
 ) -> Result<(), ExecError> {
-    let may_have_claims = run.task.service_id.is_some() && !run.task.service_spec.mode.is_global();
     let Some(volumes) = executor.volumes() else {
         return Ok(());
     };
-    if !may_have_claims {
+    if !may_have_claims(run) {
         return Ok(());
     }
 
-    let LocalData { homes, image_volumes, may_exist } = find_local_data(volumes, run).await?;
+    let LocalData { homes, image_volumes, empty, may_exist } =
+        find_local_data(volumes, run).await?;
     // If the listing of image volumes has failed, the leader still has their reported records.
     if homes.is_empty() && !image_volume::are_kept(&run.task.service_spec) {
         return Ok(());
     }
 
     let copies = homes.read().await;
-    let request = CheckStartRequest { task_id: run.id().to_string(), copies, image_volumes };
+    empty_volumes.extend(empty);
+    let task_id = run.id().to_string();
+    let request = CheckStartRequest { task_id, copies, image_volumes, empty_volumes };
     let answer = match Box::pin(ask_leader(session, request)).await {
         Ok(answer) => answer,
         Err(status) if compat::is_unknown_call(&status) || !may_exist => return Ok(()),
@@ -67,11 +86,14 @@ struct LocalData {
     homes: Homes,
     /// The names of those that only the image declares, and that the leader can claim.
     image_volumes: Vec<String>,
+    /// The names of those that hold no file.
+    empty: Vec<String>,
     /// Whether the task has such a volume, or the engine could not say.
     may_exist: bool,
 }
 
-async fn find_local_data(volumes: &dyn Volumes, run: &TaskRun) -> Result<LocalData, ExecError> {
+/// Returns those volumes of a task's mounts that exist.
+async fn named_volumes(volumes: &dyn Volumes, run: &TaskRun) -> Result<Vec<Volume>, ExecError> {
     let is_named = |mount: &&Mount| mount.kind == MountKind::Volume && !mount.source.is_empty();
     let spec = executor::expand(run)?;
 
@@ -81,7 +103,11 @@ async fn find_local_data(volumes: &dyn Volumes, run: &TaskRun) -> Result<LocalDa
         let inspected = volumes.inspect(&mount.source).await;
         found.extend(inspected.map_err(|error| ExecError::retry(error.to_string()))?);
     }
+    Ok(found)
+}
 
+async fn find_local_data(volumes: &dyn Volumes, run: &TaskRun) -> Result<LocalData, ExecError> {
+    let mut found = named_volumes(volumes, run).await?;
     let of_image = image_volumes(volumes, run).await;
     let is_incomplete = of_image.is_none();
     let of_image = of_image.unwrap_or_default();
@@ -89,7 +115,8 @@ async fn find_local_data(volumes: &dyn Volumes, run: &TaskRun) -> Result<LocalDa
     found.extend(of_image);
 
     let homes = Homes::of(&found);
-    Ok(LocalData { may_exist: is_incomplete || !homes.is_empty(), homes, image_volumes })
+    let empty = data_age::empty_volumes(found).await;
+    Ok(LocalData { may_exist: is_incomplete || !homes.is_empty(), homes, image_volumes, empty })
 }
 
 /// A volume on network storage gets no claim, so its task would wait for one for ever.
@@ -139,7 +166,7 @@ mod tests {
         let executor = SimExecutor::new(SimConfig::default()).with_volumes(root.to_owned());
         let run = TaskRun::new(Arc::new(task), NodeFacts::default());
 
-        let checked = check(&executor, None, &run).await;
+        let checked = check(&executor, None, &run, Vec::new()).await;
         checked.is_err_and(|error| error.to_string().contains("waiting for a manager"))
     }
 

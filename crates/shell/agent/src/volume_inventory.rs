@@ -13,6 +13,7 @@ use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX};
 use wire::swarm::v1::ReportVolumesRequest;
 
 use crate::copy_records::Homes;
+use crate::data_age;
 use crate::last_writes::LastWrites;
 
 /// The interval at which the volumes are listed.
@@ -68,6 +69,7 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
     let mut client = VolumesClient::new(session);
     let mut last_report: Option<SentReport> = None;
     let mut last_writes = LastWrites::default();
+    let mut recorded_numbers = Vec::new();
 
     loop {
         let Ok(Ok(list)) = timeout(LIST_TIMEOUT, volumes.list()).await else {
@@ -80,6 +82,8 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
             disk_full: executor.is_disk_full(),
             last_writes: last_writes.of(&list, &copies).await,
             copies,
+            missed_numbers: data_age::missed_numbers(&list, &recorded_numbers).await,
+            begins_session: last_report.is_none(),
             in_use: in_use.clone(),
             empty: empty_image_volumes(&list).await,
             ..build_inventory(list)
@@ -92,9 +96,11 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
         if !homes.is_empty() || !is_known {
             match client.report(inventory.clone()).await {
                 Ok(answer) => {
+                    let inventory = ReportVolumesRequest { begins_session: false, ..inventory };
                     last_report = Some(SentReport { inventory, sent_at: Instant::now() });
-                    let updates = answer.into_inner().copies.unwrap_or_default();
-                    match homes.store(updates).await {
+                    let answer = answer.into_inner();
+                    recorded_numbers = answer.recorded_numbers;
+                    match homes.store(answer.copies.unwrap_or_default()).await {
                         // A generation has changed, so report again immediately.
                         Ok(true) => continue,
                         Ok(false) => {}

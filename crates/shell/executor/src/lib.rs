@@ -16,6 +16,7 @@
 //!
 //! This crate never runs anything itself.
 
+pub mod backup_record;
 mod command;
 pub mod conformance;
 pub mod disk_space;

@@ -19,6 +19,7 @@ use wire::swarm::v1::{BackupRequest, OperationOrder};
 
 use crate::disk::{self, DATA};
 use crate::error::{Context, Error, Result};
+use crate::history::NextStep;
 use crate::job::Job;
 use crate::journal::Journal;
 use crate::moment::{self, Moment, Seat};
@@ -62,6 +63,7 @@ pub(crate) async fn run(
     let source = job.source().await?;
     // If the repository has to be created although an earlier backup exists, it was lost.
     let was_lost = restic.create(Directory::InUse).await? && job.order.has_predecessor;
+    let mut next = Box::new(Box::pin(NextStep::begin(job, &restic)).await);
 
     // Capture the data. A snapshot needs disk space for a copy, so it waits for its turn.
     let _space = match (&source, method) {
@@ -69,6 +71,7 @@ pub(crate) async fn run(
         _ => None,
     };
     let (dir, moment) = capture(job, journal, source.as_deref(), method, seat).await?;
+    next.record(job).await;
     let order = OperationOrder { writers: job.writers.borrow().clone(), ..job.order.clone() };
     let restic = Restic { order: &order, ..restic };
     let missing_blobs = stored_images::add_to_state(job, &dir).await?;
@@ -85,30 +88,25 @@ pub(crate) async fn run(
         is_dump: matches!(method, Method::Command { .. }),
     };
     let files = files_to_read(source.as_deref(), method, matches!(checked, Ok(None)));
-    let (snapshot_id, bytes) = restic.backup(&dir, tags, moment.time, files).await?;
+    next.step.snapshot.time = moment.time;
+    let (id, bytes) = restic.back_up_step(&dir, tags, &next.step, files).await?;
 
-    let mut outcome = OperationOutcome {
-        paused_millis: u64::try_from(moment.paused.as_millis()).unwrap_or(u64::MAX),
-        ..OperationOutcome::default()
-    };
-    outcome.snapshots.push(Snapshot {
-        id: snapshot_id,
-        time: moment.time,
+    next.step.snapshot = Snapshot {
+        id,
         bytes,
         host: job.order.hostname.clone(),
         is_dump: tags.is_dump,
         is_scheduled: tags.is_scheduled,
         origin: job.order.origin.clone(),
-        // Only listings are asked for these.
-        inner_volumes: Vec::new(),
-        images: Vec::new(),
-    });
+        ..next.step.snapshot.clone()
+    };
+    let mut outcome = first_outcome(&next, moment, source.as_deref()).await;
 
     // The backup is stored. What fails from here on is only noted in the outcome.
     job.clean_up(journal).await;
     // A snapshot that lacks images must not displace the last ones that have them.
     if let Some(retention) = retention.filter(|_| missing_blobs == 0)
-        && let Err(why) = apply_retention(job, &restic, retention, bytes).await
+        && let Err(why) = Box::pin(expire(job, &restic, retention, &next)).await
     {
         outcome.message = format!("old backups were not removed: {why}");
     }
@@ -124,6 +122,37 @@ pub(crate) async fn run(
             format!("the repository was gone, with all earlier snapshots\n{DAMAGE_HINT}");
     }
     Ok(outcome)
+}
+
+/// Returns the outcome of a backup that has been uploaded.
+async fn first_outcome(next: &NextStep, moment: Moment, source: Option<&Path>) -> OperationOutcome {
+    let snapshot = next.step.snapshot.clone();
+    let mut history = next.report.clone();
+    if let Some(source) = source.map(Path::to_owned)
+        && snapshot.is_dump
+    {
+        let search = blocking(move || Ok(executor::volume_files::may_hold_files(&source)));
+        history.has_files = search.await.unwrap_or_default();
+    }
+
+    OperationOutcome {
+        snapshots: vec![snapshot],
+        history,
+        paused_millis: u64::try_from(moment.paused.as_millis()).unwrap_or(u64::MAX),
+        ..OperationOutcome::default()
+    }
+}
+
+/// Deletes the snapshots that neither the retention nor the history of the data keeps.
+async fn expire(
+    job: &Job,
+    restic: &Restic<'_>,
+    retention: Retention,
+    next: &NextStep,
+) -> Result<()> {
+    let spared = next.spared(job)?;
+    apply_retention(job, restic, retention, next.step.snapshot.bytes, &spared).await?;
+    next.check_uncontested()
 }
 
 /// Chooses the files that restic reads. The inodes and change times of a copy do not show whether

@@ -8,7 +8,7 @@ use crate::job::Job;
 use crate::journal::Journal;
 use crate::restic::Directory;
 use crate::restore::Source;
-use crate::{backup, local_snapshot, moves, repositories, restore, verify};
+use crate::{backup, history, local_snapshot, moves, repositories, restore, verify};
 
 /// Runs a job, and reports its result unless it was canceled.
 pub(crate) async fn execute(job: Job) {
@@ -75,9 +75,8 @@ async fn run(job: &Job, journal: &mut Journal) -> Result<OperationOutcome> {
             }
         }
         OperationKind::List => {
-            let restic = job.restic(journal)?;
-            let mut snapshots = restic.snapshots(&job.operation.volume).await?;
-            outcome.snapshots = snapshots.split_off(snapshots.len().saturating_sub(SNAPSHOTS_MAX));
+            outcome = Box::pin(history::list(job, &job.restic(journal)?)).await?;
+            outcome.snapshots.drain(..outcome.snapshots.len().saturating_sub(SNAPSHOTS_MAX));
             if job.operation.volume.is_empty() {
                 let search = Box::pin(repositories::add_to(&mut outcome, &job.order));
                 job.unless_canceled(search).await?;

@@ -36,6 +36,8 @@ pub(crate) struct Job {
     pub(crate) phase: watch::Receiver<Phase>,
     /// The images that have last written the volume of a backup, which change while it waits.
     pub(crate) writers: watch::Receiver<Vec<SnapshotImage>>,
+    /// Whether the leader knows that the volume's data has gone backwards.
+    pub(crate) has_setback: watch::Receiver<bool>,
     /// Set when the operation has ended in the cluster, or the daemon stops. The job is never
     /// dropped halfway, because it may have paused containers.
     pub(crate) cancel: CancellationToken,

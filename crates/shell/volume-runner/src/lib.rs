@@ -16,6 +16,7 @@ mod disk;
 mod download;
 mod error;
 mod execute;
+mod history;
 mod host_path;
 mod job;
 mod journal;
@@ -34,6 +35,7 @@ mod snapshot;
 mod snapshot_choice;
 mod state_repository;
 mod stored_images;
+mod timeline;
 mod verify;
 mod volumes;
 

@@ -5,6 +5,8 @@ mod diagnostics;
 mod epochs;
 #[cfg(test)]
 mod retention_tests;
+mod sparing;
+mod steps;
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -32,6 +34,7 @@ use self::diagnostics::Diagnostics;
 use self::epochs::TAG_EPOCH;
 use crate::disk::DATA;
 use crate::error::{Context, Error, Result};
+use crate::timeline::{Step, Timeline};
 
 /// The first version whose exit codes tell a missing repository from an unreachable one.
 const VERSION_MIN: (u32, u32) = (0, 17);
@@ -165,6 +168,11 @@ impl Restic<'_> {
 
     /// All snapshots of a volume, oldest first. An empty name stands for the cluster's state.
     pub(crate) async fn snapshots(&self, volume: &str) -> Result<Vec<Snapshot>> {
+        Ok(self.timeline_of(volume).await?.snapshots())
+    }
+
+    /// Like [`Self::timeline`], but explains a repository that does not exist.
+    pub(crate) async fn timeline_of(&self, volume: &str) -> Result<Timeline> {
         if !self.probe(Directory::InUse).await? {
             let location = &self.order.location;
             return Err(Error::new(match volume {
@@ -172,12 +180,11 @@ impl Restic<'_> {
                 _ => format!("{location} {} {volume:?}", types::message::NO_REPOSITORY),
             }));
         }
-        let command = self.command(&["snapshots", "--json", "--no-lock"]);
-        let listed = self.run(command, Patience::Limited).await?.into_output();
-        read_snapshots(&listed.cannot("list the snapshots")?)
+        self.timeline().await
     }
 
     /// Stores the directory `_data` of `dir` as a snapshot of `time`. Returns its ID and size.
+    #[cfg(test)]
     pub(crate) async fn backup(
         &self,
         dir: &Path,
@@ -185,7 +192,20 @@ impl Restic<'_> {
         time: Timestamp,
         files: Files,
     ) -> Result<(String, u64)> {
+        let step = Step { snapshot: Snapshot { time, ..<_>::default() }, ..Step::default() };
+        self.back_up_step(dir, tags, &step, files).await
+    }
+
+    /// Stores the directory `_data` of `dir` as the snapshot of a step. Returns its ID and size.
+    pub(crate) async fn back_up_step(
+        &self,
+        dir: &Path,
+        tags: Tags,
+        step: &Step,
+        files: Files,
+    ) -> Result<(String, u64)> {
         let mut names = vec![self.origin()];
+        names.extend(steps::tags_of(step));
         if self.order.epoch > 0 {
             names.push(format!("{TAG_EPOCH}{}", self.order.epoch));
         }
@@ -200,7 +220,17 @@ impl Restic<'_> {
         for v1::SnapshotImage { service, image } in &self.order.writers {
             names.push(format!("{TAG_IMAGE}{service}={image}"));
         }
-        let tags = format!("--tag={}", names.join(","));
+        self.upload(dir, names, step.snapshot.time, files).await
+    }
+
+    async fn upload(
+        &self,
+        dir: &Path,
+        tags: Vec<String>,
+        time: Timestamp,
+        files: Files,
+    ) -> Result<(String, u64)> {
+        let tags = format!("--tag={}", tags.join(","));
         let host = format!("--host={}", self.order.hostname);
         let time = format!("--time={time}").replace('T', " ").replace('Z', "");
         let targets = crate::host_path::backup_targets(dir)?;
@@ -247,8 +277,13 @@ impl Restic<'_> {
     ///
     /// They form one group, whatever else their tags record. Only dumps and copies of the files
     /// never replace each other, and `is_dump` says which kind the volume gets now. The snapshots
-    /// of other [`epochs`] stay for a while.
-    pub(crate) async fn apply(&self, retention: Retention, is_dump: bool) -> Result<()> {
+    /// of other [`epochs`] stay for a while, and those with the IDs in `spared` stay in any case.
+    pub(crate) async fn apply(
+        &self,
+        retention: Retention,
+        is_dump: bool,
+        spared: &[String],
+    ) -> Result<()> {
         let own = format!("--tag={TAG_SCHEDULED},{}", self.origin());
         let mut selection = if is_dump {
             vec![format!("{own},{TAG_DUMP}")]
@@ -263,7 +298,7 @@ impl Restic<'_> {
             command.args(retention.rules().map(|(period, n)| format!("--keep-{period}={n}")));
             command
         };
-        self.run_locking(command).await?.into_output().map(drop)
+        self.forget_except(command, spared).await
     }
 
     /// Restores a snapshot into an empty directory, and verifies the files. The repository is not
@@ -494,37 +529,34 @@ fn read_image(tag: &str) -> Option<ServiceImage> {
     Some(ServiceImage { service: service.to_owned(), image: image.to_owned() })
 }
 
-fn read_snapshots(json: &[u8]) -> Result<Vec<Snapshot>> {
-    let listed: Vec<ListedSnapshot> = serde_json::from_slice(json).cannot("read the snapshots")?;
+fn read_snapshot(entry: ListedSnapshot) -> Result<Snapshot> {
+    let time =
+        entry.time.parse::<prost_types::Timestamp>().cannot("read the time of a snapshot")?;
+    let has_tag = |wanted: &str| entry.tags.iter().flatten().any(|tag| tag == wanted);
+    let origin = entry.tags.iter().flatten().find_map(|tag| tag.strip_prefix(TAG_ORIGIN));
+    let inner = entry.tags.iter().flatten().filter_map(|tag| tag.strip_prefix(TAG_INNER));
 
-    let mut snapshots = Vec::new();
-    for entry in listed {
-        let time =
-            entry.time.parse::<prost_types::Timestamp>().cannot("read the time of a snapshot")?;
-        let has_tag = |wanted: &str| entry.tags.iter().flatten().any(|tag| tag == wanted);
-        let origin = entry.tags.iter().flatten().find_map(|tag| tag.strip_prefix(TAG_ORIGIN));
-        let inner = entry.tags.iter().flatten().filter_map(|tag| tag.strip_prefix(TAG_INNER));
-
-        snapshots.push(Snapshot {
-            time: Timestamp::from_parts(time.seconds, time.nanos),
-            bytes: entry.summary.map_or(0, |summary| summary.total_bytes_processed),
-            is_dump: has_tag(TAG_DUMP),
-            is_scheduled: has_tag(TAG_SCHEDULED),
-            origin: origin.unwrap_or_default().to_owned(),
-            inner_volumes: inner.map(str::to_owned).collect(),
-            images: entry.tags.iter().flatten().filter_map(|tag| read_image(tag)).collect(),
-            host: entry.hostname,
-            id: entry.id,
-        });
-    }
-
-    snapshots.sort_by_key(|snapshot| snapshot.time);
-    Ok(snapshots)
+    Ok(Snapshot {
+        time: Timestamp::from_parts(time.seconds, time.nanos),
+        bytes: entry.summary.map_or(0, |summary| summary.total_bytes_processed),
+        is_dump: has_tag(TAG_DUMP),
+        is_scheduled: has_tag(TAG_SCHEDULED),
+        origin: origin.unwrap_or_default().to_owned(),
+        inner_volumes: inner.map(str::to_owned).collect(),
+        images: entry.tags.iter().flatten().filter_map(|tag| read_image(tag)).collect(),
+        host: entry.hostname,
+        id: entry.id,
+        ..Snapshot::default()
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn read_snapshots(json: &[u8]) -> Result<Vec<Snapshot>> {
+        Ok(Timeline::new(steps::read_steps(json)?, &OperationOrder::default()).snapshots())
+    }
 
     #[test]
     fn an_old_restic_is_refused_with_its_version() {

@@ -16,6 +16,7 @@ use volume_replica::Programs;
 
 use crate::disk::{self, DATA};
 use crate::error::{Context, Error, Result};
+use crate::history;
 use crate::job::Job;
 use crate::journal::Journal;
 use crate::snapshot_choice::choose;
@@ -58,6 +59,7 @@ pub(crate) async fn run(
 
     job.await_swapping().await?;
     outcome.previous = swap(job, journal).await?;
+    Box::pin(history::mark_return(job, journal, &outcome)).await;
     Ok(outcome)
 }
 
@@ -71,8 +73,8 @@ async fn download(job: &Job, journal: &mut Journal, restore: &Restore) -> Result
     let host_paths = job.host_paths();
     host_paths.check_restore(&job.operation.volume).await?;
 
-    let snapshots = restic.snapshots(&restore.source).await?;
-    let snapshot = choose(snapshots, &restore.snapshot, &job.order.origin)?;
+    let timeline = restic.timeline_of(&restore.source).await?;
+    let snapshot = choose(timeline.snapshots(), &restore.snapshot, &job.order.origin)?;
     if snapshot.is_dump && restore.source == job.operation.volume {
         return Err(Error::new(format!(
             "snapshot {:.8} holds the output of a command, not the files of the volume",
@@ -90,7 +92,8 @@ async fn download(job: &Job, journal: &mut Journal, restore: &Restore) -> Result
     }
 
     fill_spare(job, journal, &restored, &data).await?;
-    Ok(OperationOutcome { snapshots: vec![snapshot], ..OperationOutcome::default() })
+    let history = history::of_restore(job, restore, &timeline, &snapshot);
+    Ok(OperationOutcome { snapshots: vec![snapshot], history, ..OperationOutcome::default() })
 }
 
 /// Copies a local snapshot into the spare volume. Tasks keep running meanwhile.

@@ -1,19 +1,23 @@
 //! Deletes old snapshots, and keeps empty ones from displacing those with data.
 
+mod spared;
+
 use types::backup::{Method, Retention, Snapshot};
 use types::operation::OperationKind;
 
+pub(crate) use self::spared::spared;
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::restic::Restic;
 
 /// Applies the retention after a backup of this size, unless the volume has become empty, or
-/// another cluster would lose snapshots.
+/// another cluster would lose snapshots. Those with the IDs in `spared` stay.
 pub(crate) async fn apply_retention(
     job: &Job,
     restic: &Restic<'_>,
     retention: Retention,
     bytes: u64,
+    spared: &[String],
 ) -> Result<()> {
     if bytes == 0 {
         let all = restic.snapshots(&job.operation.volume).await?;
@@ -22,7 +26,7 @@ pub(crate) async fn apply_retention(
 
     let is_dump =
         matches!(job.operation.work, OperationKind::Backup { method: Method::Command { .. }, .. });
-    restic.apply(retention, is_dump).await
+    restic.apply(retention, is_dump, spared).await
 }
 
 /// Fails if the retention could delete a snapshot with data in favor of empty ones.

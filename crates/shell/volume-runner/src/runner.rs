@@ -56,6 +56,7 @@ pub struct Config {
 struct Running {
     phase: watch::Sender<Phase>,
     writers: watch::Sender<Vec<wire::swarm::v1::SnapshotImage>>,
+    has_setback: watch::Sender<bool>,
     cancel: CancellationToken,
     task: JoinHandle<()>,
 }
@@ -174,6 +175,7 @@ impl Runner {
             ended.remove(&operation.id);
             if let Some(running) = self.jobs.get(&operation.id) {
                 running.phase.send_replace(operation.phase);
+                running.has_setback.send_replace(has_setback(&order));
                 running.writers.send_replace(order.writers);
                 continue;
             }
@@ -198,6 +200,7 @@ impl Runner {
         let cancel = self.stop.child_token();
         let (phase, seen) = watch::channel(operation.phase);
         let (writers, seen_writers) = watch::channel(order.writers.clone());
+        let (has_setback, seen_setback) = watch::channel(has_setback(&order));
         let job = Job {
             node: self.node.clone(),
             operation,
@@ -205,13 +208,18 @@ impl Runner {
             seat: Mutex::new(seat),
             phase: seen,
             writers: seen_writers,
+            has_setback: seen_setback,
             cancel: cancel.clone(),
         };
 
         let task = self.tasks.spawn(Box::pin(execute(job)));
-        let running = Running { phase, writers, cancel, task };
+        let running = Running { phase, writers, has_setback, cancel, task };
         self.jobs.insert(id, running);
     }
+}
+
+fn has_setback(order: &OperationOrder) -> bool {
+    order.history.as_ref().is_some_and(|known| known.has_setback)
 }
 
 /// Cancels the job of an operation that is no longer active, and cleans up after it.

@@ -9,7 +9,7 @@ use manager_client::recovery::abandon;
 use tokio::time::{Instant, sleep};
 use wire::api::node_status::State;
 
-use super::{Choices, Planned, carry_out, confirm, show};
+use super::{Choices, Planned, carry_out, check_selections, confirm, show};
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out;
@@ -33,7 +33,7 @@ pub(crate) async fn run(client: &Client, choices: &Choices) -> Result<()> {
 
     let deadline = Instant::now() + REPORT_TIME;
     for planned in &mut lost {
-        Box::pin(planned.search_targets(client)).await?;
+        Box::pin(planned.search_targets(client, choices)).await?;
         while planned.has_problems() && Instant::now() < deadline {
             sleep(POLL_PERIOD).await;
             planned.ask_again(client).await?;
@@ -41,6 +41,7 @@ pub(crate) async fn run(client: &Client, choices: &Choices) -> Result<()> {
         out::note(&format!("lost node {}:", planned.plan.hostname));
         show::plan(&planned.plan, choices.allow_empty)?;
     }
+    check_selections(choices, &lost)?;
     Box::pin(warn_of_unknown(client, &targets)).await;
 
     if !choices.yes {

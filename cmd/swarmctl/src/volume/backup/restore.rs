@@ -15,7 +15,7 @@ use crate::member_sets::{MemberArgs, Scope};
 use crate::out::inspect::combine_errors;
 use crate::volume::moves::move_group;
 use crate::volume::names;
-use crate::volume::operation::{follow, list_operations};
+use crate::volume::operation::{self, follow, list_operations};
 use crate::{listing, out, resolve};
 
 /// Flags of `volume restore`. An empty value, as from an unset variable, must not mean the default.
@@ -121,7 +121,7 @@ async fn start(
     attempt: &str,
     mut request: StartOperationRequest,
 ) -> Result<OperationStatus> {
-    let started = match call(attempt, client.backups().start(request.clone())).await {
+    let started = match operation::start(client, attempt, request.clone()).await {
         Err(error) if error.is(Refusal::SplitsGroup) => {
             out::note("other volumes must be on the same node, so all of them move first");
             move_group(client, &request.volume, request.slot, &request.node_id).await?;

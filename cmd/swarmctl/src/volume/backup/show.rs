@@ -7,6 +7,7 @@ use serde_json::json;
 use types::Timestamp;
 use wire::swarm::v1::{
     BackupHealth, BackupSnapshot, ListBackupHealthRequest, OperationStatus, SnapshotImage,
+    SnapshotStanding,
 };
 
 use crate::client::{Client, call};
@@ -55,6 +56,15 @@ fn images(snapshot: &BackupSnapshot, args: &ListArgs) -> String {
     names.join(", ")
 }
 
+fn standing(snapshot: &BackupSnapshot) -> &'static str {
+    match snapshot.standing() {
+        SnapshotStanding::Ordinary => "",
+        SnapshotStanding::Restored => "restored",
+        SnapshotStanding::Doubted => "doubted",
+        SnapshotStanding::Contested => "contested",
+    }
+}
+
 pub(super) fn snapshots(
     snapshots: &[BackupSnapshot],
     own_origin: &str,
@@ -70,6 +80,8 @@ pub(super) fn snapshots(
             "Node": snapshot.host,
             "Origin": origin(snapshot, own_origin),
             "Images": images(snapshot, args),
+            "Architecture": snapshot.architecture,
+            "Standing": standing(snapshot),
         })
     };
 

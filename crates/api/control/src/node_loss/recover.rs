@@ -9,6 +9,7 @@
 
 use cluster_state::{Action, Draft, Key, Kind, State, Step};
 use types::claim::INVENTORY_NAMES_MAX;
+use types::data_history::DataHistory;
 use types::level::BACKUPS;
 use types::{Claim, Entropy, Node, NodeId, NodeState, OperationId, Timestamp};
 use volume_operations::{
@@ -202,8 +203,10 @@ fn share_restored_copy(draft: &mut Draft, name: &str, slot: u64, restored_slot: 
     let lost = find_claim(slot)?;
     let restored = find_claim(restored_slot)?;
 
-    let moved =
-        Claim { id: lost.id, meta: lost.meta, slot, pinned: lost.pinned, ..Claim::clone(restored) };
+    // The restored snapshot is in the repository of the other slot.
+    let history = DataHistory { restored: None, ..restored.history.clone() };
+    let Claim { id, meta, pinned, .. } = **lost;
+    let moved = Claim { id, meta, slot, pinned, history, ..Claim::clone(restored) };
     crud::run(draft, Action::Update(moved.into()))?;
 
     // The replica's task waits on the lost node until it is evicted.
@@ -244,6 +247,10 @@ fn validate(state: &State, request: &pb::RecoveryRequest) -> Result<Recovery> {
         )));
     }
 
+    for found in request.found_backups.iter().filter(|found| found.chosen) {
+        volume::backup::check_snapshot_id(&found.snapshot)?;
+    }
+
     let node = crud::parse_id::<Node>(&request.node_id)?;
     let to = match request.destination_id.as_str() {
         "" => None,
@@ -267,6 +274,8 @@ fn lost_copies(state: &State, node: NodeId, request: &pb::RecoveryRequest) -> Ve
             time: Timestamp(found.time_ns),
             is_dump: found.dump,
             snapshot: found.snapshot.clone(),
+            architecture: found.architecture.clone(),
+            is_chosen: found.chosen,
         };
         copies.add_backup(&found.volume, backup);
     }

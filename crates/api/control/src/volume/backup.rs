@@ -233,11 +233,17 @@ fn parse_node_id(id: &str) -> Result<Option<NodeId>> {
     crud::parse_id::<types::Node>(id).map(Some)
 }
 
+/// Rejects a text that cannot begin the ID of a snapshot.
+pub(crate) fn check_snapshot_id(id: &str) -> Result<()> {
+    if id.len() > SNAPSHOT_ID_LEN || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return invalid(format!("invalid snapshot ID {id:?}"));
+    }
+    Ok(())
+}
+
 fn parse_request_kind(request: &pb::StartOperationRequest) -> Result<RequestKind> {
     let snapshot = &request.snapshot;
-    if snapshot.len() > SNAPSHOT_ID_LEN || !snapshot.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return invalid(format!("invalid snapshot ID {snapshot:?}"));
-    }
+    check_snapshot_id(snapshot)?;
 
     let pause = Duration::from_secs(request.max_pause_secs);
     if pause > PAUSE_MAX {
@@ -343,8 +349,12 @@ fn truncate_outcome(mut outcome: OperationOutcome) -> OperationOutcome {
 
     let excess = outcome.snapshots.len().saturating_sub(SNAPSHOTS_MAX);
     outcome.snapshots.drain(..excess);
-    for snapshot in &mut outcome.snapshots {
+    if let Some(last_good) = &mut outcome.history.last_good {
+        last_good.images.clear();
+    }
+    for snapshot in outcome.snapshots.iter_mut().chain(outcome.history.last_good.as_deref_mut()) {
         truncate(&mut snapshot.id, SNAPSHOT_ID_LEN);
+        truncate(&mut snapshot.architecture, SNAPSHOT_ID_LEN);
         truncate(&mut snapshot.host, SNAPSHOT_ID_LEN);
         truncate(&mut snapshot.origin, SNAPSHOT_ID_LEN);
         snapshot.inner_volumes.retain(|name| is_volume_name(name));
@@ -383,6 +393,7 @@ fn describe_operation(state: &State, operation: &Operation) -> pb::OperationStat
 
     pb::OperationStatus {
         origin: claim.map(|claim| claim.origin()).unwrap_or_default(),
+        warning: volume_operations::architecture_warning(state, operation).unwrap_or_default(),
         source_hostname: moved.map(|moved| state.node_name(moved.from)).unwrap_or_default(),
         moved_volumes: volumes.map(str::to_owned).collect(),
         id: operation.id.to_string(),

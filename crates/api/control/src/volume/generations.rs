@@ -42,7 +42,7 @@ fn cluster_id(state: &State) -> String {
 
 /// Reads the records of a node. Those of other clusters and invalid ones are ignored, so that one
 /// damaged file does not block the node's report.
-fn decode_records(state: &State, batches: Vec<pb::CopyRecords>) -> CopyRecords {
+pub(super) fn decode_records(state: &State, batches: Vec<pb::CopyRecords>) -> CopyRecords {
     let cluster = cluster_id(state);
     batches
         .into_iter()
@@ -102,7 +102,7 @@ pub(super) fn from_report(
 /// state, because a record of a claim that is lost would supersede the current copy.
 pub fn record_updates(state: &State, node: NodeId) -> pb::ReportVolumesResponse {
     let Some(inventory) = state.inventories().get(node) else {
-        return pb::ReportVolumesResponse { copies: None };
+        return pb::ReportVolumesResponse::default();
     };
 
     let claims = state.claims().iter().map(|claim| &**claim);
@@ -111,7 +111,10 @@ pub fn record_updates(state: &State, node: NodeId) -> pb::ReportVolumesResponse 
         updates.pop_last();
     }
 
-    pb::ReportVolumesResponse { copies: encode_records(state, &updates) }
+    pb::ReportVolumesResponse {
+        copies: encode_records(state, &updates),
+        recorded_numbers: super::setbacks::recorded_numbers(state, node),
+    }
 }
 
 /// Returns whether the task with this ID waits for a snapshot of its volumes.

@@ -5,8 +5,8 @@ use types::{Availability, Claim, NodeId, Task, TaskState};
 use volume_claims::{RequiredNodes, VolumeConflict};
 use wire::swarm::v1 as pb;
 
-use super::generations;
 use super::list::{User, Users, short_name};
+use super::{generations, setbacks};
 use crate::hint::{self, activate};
 
 /// Maximum number of problems that are reported for one volume.
@@ -34,7 +34,8 @@ pub(super) fn of(state: &State, volume: &str, users: &Users) -> Vec<pb::VolumePr
     let of_claims = of_claims.chain(super::copies::split(state, volume, users));
     let of_group = super::replication::problem(state, volume);
     let of_mounts = state.claims_of(volume).filter_map(|claim| unmounted(state, claim, users));
-    let all = of_group.into_iter().chain(of_tasks).chain(of_claims).chain(of_mounts);
+    let setbacks = state.claims_of(volume).filter_map(|claim| setbacks::problem(state, claim));
+    let all = setbacks.chain(of_group).chain(of_tasks).chain(of_claims).chain(of_mounts);
     all.take(PROBLEMS_MAX).collect()
 }
 

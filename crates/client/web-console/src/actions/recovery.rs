@@ -110,7 +110,7 @@ async fn complete_plan(
     request: &mut pb::RecoveryRequest,
 ) -> Result<pb::RecoveryPlan> {
     let plan = recovery_plan(client, request).await?;
-    let search = Box::pin(recovery::unrecorded_backups(client, &plan)).await;
+    let search = Box::pin(recovery::search_backups(client, &plan, &[])).await;
     if let Some((target, error)) = search.failures.first()
         && request.allow_empty
     {
@@ -119,8 +119,11 @@ async fn complete_plan(
              would start empty: {error}"
         )));
     }
-    request.found_backups = search.found;
-    recovery_plan(client, request).await
+
+    request.found_backups.clone_from(&search.found);
+    let mut plan = recovery_plan(client, request).await?;
+    search.block_undecided(&mut plan);
+    Ok(plan)
 }
 
 /// Takes the next step whenever the restores of the last one have succeeded. A failure stays

@@ -179,6 +179,8 @@ pub struct OperationOutcome {
     pub total_bytes: u64,
     #[prost(enumeration = "RepositoryIntegrity", tag = "250")]
     pub integrity: i32,
+    #[prost(message, optional, tag = "1560")]
+    pub history: ::core::option::Option<HistoryReport>,
     /// Of a listing of the cluster state: the repositories of the target, such as `volumes/data`.
     /// It is empty if they are unknown, and otherwise begins with `cluster`.
     #[prost(string, repeated, tag = "1320")]
@@ -207,6 +209,66 @@ pub struct BackupSnapshot {
     /// The images that had last written the data, oldest first. Empty if they are unknown.
     #[prost(message, repeated, tag = "1300")]
     pub images: ::prost::alloc::vec::Vec<SnapshotImage>,
+    /// Absent for a snapshot of a release before 0.7.0.
+    #[prost(message, optional, tag = "1560")]
+    pub position: ::core::option::Option<HistoryPosition>,
+    #[prost(enumeration = "SnapshotStanding", tag = "1561")]
+    pub standing: i32,
+    /// The architecture of the node that took it; empty if that is unknown.
+    #[prost(string, tag = "1562")]
+    pub architecture: ::prost::alloc::string::String,
+}
+/// The place of a backup or a restore in the history of its data.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryPosition {
+    /// The generation of the copy; for the cluster state, its epoch.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    /// Exceeds the number of every earlier step in the same repository.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+}
+/// What the node of a backup, a listing or a restore has found out about the history of the data.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HistoryReport {
+    #[prost(message, optional, tag = "1")]
+    pub position: ::core::option::Option<HistoryPosition>,
+    /// Of a backup: its number is in the record beside the volume.
+    #[prost(bool, tag = "2")]
+    pub recorded: bool,
+    /// Of a dump: the volume held files.
+    #[prost(bool, tag = "3")]
+    pub has_files: bool,
+    /// Of a restore: later snapshots exist.
+    #[prost(bool, tag = "4")]
+    pub is_return: bool,
+    #[prost(enumeration = "SetbackCause", tag = "5")]
+    pub setback: i32,
+    /// The last backup from before the setback, if the node has found it.
+    #[prost(message, optional, tag = "6")]
+    pub last_good: ::core::option::Option<BackupSnapshot>,
+}
+/// What a claim knows about the history of its data.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DataHistoryRecord {
+    /// When a user last restored a backup, or accepted a setback.
+    #[prost(fixed64, tag = "1")]
+    pub chosen_at_ns: u64,
+    /// The backup that was restored then, with the position of the restore.
+    #[prost(message, optional, tag = "2")]
+    pub restored: ::core::option::Option<StoredBackupRecord>,
+    #[prost(enumeration = "SetbackCause", tag = "3")]
+    pub setback: i32,
+    /// Present with a setback.
+    #[prost(message, optional, tag = "4")]
+    pub last_good: ::core::option::Option<StoredBackupRecord>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredBackupRecord {
+    #[prost(string, tag = "1")]
+    pub target: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub snapshot: ::core::option::Option<BackupSnapshot>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -275,6 +337,74 @@ impl RepositoryIntegrity {
             "REPOSITORY_INTEGRITY_INTACT" => Some(Self::Intact),
             "REPOSITORY_INTEGRITY_REPAIRED" => Some(Self::Repaired),
             "REPOSITORY_INTEGRITY_DAMAGED" => Some(Self::Damaged),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SnapshotStanding {
+    Ordinary = 0,
+    /// The volume was restored from it, and has not been backed up since.
+    Restored = 1,
+    /// It was taken after the data had gone backwards, and nobody has accepted that.
+    Doubted = 2,
+    /// It is the last one of a copy that has been backed up at the same time as another.
+    Contested = 3,
+}
+impl SnapshotStanding {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Ordinary => "SNAPSHOT_STANDING_ORDINARY",
+            Self::Restored => "SNAPSHOT_STANDING_RESTORED",
+            Self::Doubted => "SNAPSHOT_STANDING_DOUBTED",
+            Self::Contested => "SNAPSHOT_STANDING_CONTESTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SNAPSHOT_STANDING_ORDINARY" => Some(Self::Ordinary),
+            "SNAPSHOT_STANDING_RESTORED" => Some(Self::Restored),
+            "SNAPSHOT_STANDING_DOUBTED" => Some(Self::Doubted),
+            "SNAPSHOT_STANDING_CONTESTED" => Some(Self::Contested),
+            _ => None,
+        }
+    }
+}
+/// Why data does not count as the continuation of its last backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SetbackCause {
+    None = 0,
+    OlderDisk = 1,
+    Emptied = 2,
+    NoRecord = 3,
+}
+impl SetbackCause {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::None => "SETBACK_CAUSE_NONE",
+            Self::OlderDisk => "SETBACK_CAUSE_OLDER_DISK",
+            Self::Emptied => "SETBACK_CAUSE_EMPTIED",
+            Self::NoRecord => "SETBACK_CAUSE_NO_RECORD",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SETBACK_CAUSE_NONE" => Some(Self::None),
+            "SETBACK_CAUSE_OLDER_DISK" => Some(Self::OlderDisk),
+            "SETBACK_CAUSE_EMPTIED" => Some(Self::Emptied),
+            "SETBACK_CAUSE_NO_RECORD" => Some(Self::NoRecord),
             _ => None,
         }
     }
@@ -1257,6 +1387,8 @@ pub struct ClaimRecord {
     /// The images that have started on the data, oldest first.
     #[prost(message, repeated, tag = "1300")]
     pub writers: ::prost::alloc::vec::Vec<WriterRecord>,
+    #[prost(message, optional, tag = "1560")]
+    pub history: ::core::option::Option<DataHistoryRecord>,
     #[prost(message, repeated, tag = "1301")]
     pub abandoned: ::prost::alloc::vec::Vec<AbandonedCopyRecord>,
 }
@@ -2926,6 +3058,9 @@ pub struct OperationStatus {
     /// The origin of the data that the volume has now; empty if it has no claim.
     #[prost(string, tag = "230")]
     pub origin: ::prost::alloc::string::String,
+    /// Of an active move or restore: what to know before the tasks start on the destination.
+    #[prost(string, tag = "1560")]
+    pub warning: ::prost::alloc::string::String,
     /// In the response to a start with `other_volumes`: the IDs of their operations, in that order.
     #[prost(string, repeated, tag = "250")]
     pub other_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -2947,8 +3082,8 @@ pub struct BackupHealth {
     /// When the last successful backup began; 0 if there is none.
     #[prost(fixed64, tag = "5")]
     pub last_success_ns: u64,
-    /// For programs: failed, overdue, retention, invalid, damaged, repaired, unchecked, missing; empty
-    /// if all is well.
+    /// For programs: failed, overdue, retention, invalid, damaged, repaired, unchecked, missing,
+    /// backwards, unproven; empty if all is well.
     #[prost(string, tag = "6")]
     pub problem: ::prost::alloc::string::String,
     #[prost(string, tag = "7")]
@@ -3021,6 +3156,9 @@ pub struct OperationOrder {
     /// Of a backup: the images that have last written the volume, which its snapshot is to name.
     #[prost(message, repeated, tag = "1300")]
     pub writers: ::prost::alloc::vec::Vec<SnapshotImage>,
+    /// Absent below feature level 7.
+    #[prost(message, optional, tag = "1560")]
+    pub history: ::core::option::Option<HistoryOrder>,
     /// Rises with each recovery of the cluster state, from 1. It tells apart the snapshots of a
     /// restored cluster and of its original.
     #[prost(uint64, tag = "1320")]
@@ -3028,6 +3166,36 @@ pub struct OperationOrder {
     /// Of a backup of the cluster state: the file names of the blobs that it should include.
     #[prost(string, repeated, tag = "1321")]
     pub blob_files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What the leader knows about the history of the data in an operation's repository.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryOrder {
+    /// The generation that the data has now, and the lowest number that the operation may take.
+    #[prost(message, optional, tag = "1")]
+    pub next: ::core::option::Option<HistoryPosition>,
+    /// Whether the generation is known to be the latest. After a recovery of the cluster state, it
+    /// may not be.
+    #[prost(bool, tag = "2")]
+    pub is_confirmed: bool,
+    /// The node of the operation.
+    #[prost(string, tag = "3")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub architecture: ::prost::alloc::string::String,
+    /// Whether that node has the volume, and is to compare the record beside it with the backups.
+    #[prost(bool, tag = "5")]
+    pub compares_record: bool,
+    /// The number that the record must have reached; 0 if none is known.
+    #[prost(uint64, tag = "6")]
+    pub recorded_number: u64,
+    /// Whether the data has gone backwards, and nobody has accepted that.
+    #[prost(bool, tag = "7")]
+    pub has_setback: bool,
+    /// The snapshot that the volume was last restored from, and the position of that restore.
+    #[prost(string, tag = "8")]
+    pub restored_snapshot: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "9")]
+    pub restored_at: ::core::option::Option<HistoryPosition>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeDefinition {
@@ -6519,6 +6687,12 @@ pub struct VolumeBackup {
     pub dump: bool,
     #[prost(string, tag = "6")]
     pub snapshot: ::prost::alloc::string::String,
+    /// In a request: exactly this snapshot is to be restored, whatever the cluster state has recorded.
+    #[prost(bool, tag = "1560")]
+    pub chosen: bool,
+    /// The architecture of the node that took it; empty if that is unknown.
+    #[prost(string, tag = "1561")]
+    pub architecture: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WhatIfRequest {
@@ -8453,7 +8627,7 @@ pub mod volume_location {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeProblem {
     /// For programs: waiting, missing, left-behind, diverged, superseded, unconfirmed, split, unpinned,
-    /// replication.
+    /// replication, went-backwards, unproven.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -8543,12 +8717,39 @@ pub struct ReportVolumesRequest {
     /// The volumes whose records say that they are superseded.
     #[prost(message, repeated, tag = "1300")]
     pub last_writes: ::prost::alloc::vec::Vec<LastWrite>,
+    /// The numbers of the last answer that the records beside the volumes have not reached.
+    #[prost(message, repeated, tag = "1560")]
+    pub missed_numbers: ::prost::alloc::vec::Vec<MissedNumber>,
+    /// No report of this session has been accepted yet.
+    #[prost(bool, tag = "1561")]
+    pub begins_session: bool,
+}
+/// The number of a volume's last backup, which its node has recorded beside the volume.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordedNumber {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub slot: u64,
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MissedNumber {
+    #[prost(message, optional, tag = "1")]
+    pub expected: ::core::option::Option<RecordedNumber>,
+    /// OLDER_DISK or NO_RECORD.
+    #[prost(enumeration = "SetbackCause", tag = "2")]
+    pub cause: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportVolumesResponse {
     /// The records that the node must store.
     #[prost(message, optional, tag = "230")]
     pub copies: ::core::option::Option<CopyRecords>,
+    /// The node compares them with its disk. At most 1,024.
+    #[prost(message, repeated, tag = "1560")]
+    pub recorded_numbers: ::prost::alloc::vec::Vec<RecordedNumber>,
 }
 /// Records of one cluster. A node stores this message beside the data of each volume.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -8568,6 +8769,9 @@ pub struct CheckStartRequest {
     /// The names of the image volumes that the node has for the task's slot.
     #[prost(string, repeated, tag = "1490")]
     pub image_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The task's volumes that hold no file, or held none before the engine created its container.
+    #[prost(string, repeated, tag = "1560")]
+    pub empty_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckStartResponse {

@@ -332,6 +332,7 @@ impl Gen {
                 task_created_at: g.timestamp(),
                 has_run: g.flip(),
             }),
+            history: self.data_history(),
             abandoned: self.list(|g| types::claim::AbandonedCopy {
                 node: NodeId::random(&mut g.0),
                 backup_time: g.timestamp(),

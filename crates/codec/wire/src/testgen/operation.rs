@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use types::backup::{Method, Retention, Snapshot};
+use types::data_history::{
+    Cause, DataHistory, HistoryReport, Position, Setback, Standing, StoredBackup,
+};
 use types::id::ReleaseId;
 use types::local_snapshot::{LocalSnapshot, SnapshotRestore};
 use types::operation::{Integrity, Move, OperationKind, OperationOutcome, Phase, Restore, Verify};
@@ -35,17 +38,6 @@ impl Gen {
     pub fn operation(&mut self) -> Operation {
         use Integrity::{Damaged, Intact, Repaired, Unknown};
         use Phase::{Assigned, Done, Failed, Running, Stopping, Swapping};
-        let snapshot = |g: &mut Self| Snapshot {
-            id: g.text(),
-            time: g.timestamp(),
-            bytes: g.number(),
-            host: g.text(),
-            is_dump: g.flip(),
-            is_scheduled: g.flip(),
-            origin: g.text(),
-            inner_volumes: g.list(Self::text),
-            images: g.list(|g| types::writer::ServiceImage { service: g.text(), image: g.text() }),
-        };
         Operation {
             id: OperationId::random(self.entropy()),
             meta: self.meta(),
@@ -57,7 +49,8 @@ impl Gen {
             phase: self.pick(&[Assigned, Running, Stopping, Swapping, Done, Failed]),
             outcome: OperationOutcome {
                 message: self.text(),
-                snapshots: self.list(snapshot),
+                snapshots: self.list(Self::backup_snapshot),
+                history: self.history_report(),
                 previous: self.text(),
                 repositories: self.list(Self::text),
                 paused_millis: self.number(),
@@ -65,6 +58,51 @@ impl Gen {
                 total_bytes: self.number(),
                 integrity: self.pick(&[Unknown, Intact, Repaired, Damaged]),
             },
+        }
+    }
+
+    fn backup_snapshot(&mut self) -> Snapshot {
+        use Standing::{Contested, Doubted, Ordinary, Restored};
+        Snapshot {
+            id: self.text(),
+            time: self.timestamp(),
+            bytes: self.number(),
+            host: self.text(),
+            is_dump: self.flip(),
+            is_scheduled: self.flip(),
+            origin: self.text(),
+            inner_volumes: self.list(Self::text),
+            images: self
+                .list(|g| types::writer::ServiceImage { service: g.text(), image: g.text() }),
+            position: Position { generation: self.number(), number: self.number() },
+            standing: self.pick(&[Ordinary, Restored, Doubted, Contested]),
+            architecture: self.text(),
+        }
+    }
+
+    fn setback_cause(&mut self) -> Cause {
+        self.pick(&[Cause::OlderDisk, Cause::Emptied, Cause::NoRecord])
+    }
+
+    fn history_report(&mut self) -> HistoryReport {
+        HistoryReport {
+            position: Position { generation: self.number(), number: self.number() },
+            is_recorded: self.flip(),
+            has_files: self.flip(),
+            is_return: self.flip(),
+            setback: self.maybe(Self::setback_cause),
+            last_good: self.maybe(|g| Box::new(g.backup_snapshot())),
+        }
+    }
+
+    pub(super) fn data_history(&mut self) -> DataHistory {
+        let backup =
+            |g: &mut Self| StoredBackup { target: g.text(), snapshot: g.backup_snapshot() };
+        DataHistory {
+            chosen_at: self.timestamp(),
+            restored: self.maybe(|g| Box::new(backup(g))),
+            setback: self
+                .maybe(|g| Box::new(Setback { cause: g.setback_cause(), last_good: backup(g) })),
         }
     }
 

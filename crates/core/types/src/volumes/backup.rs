@@ -5,6 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::data_history::{Position, Standing};
 use crate::id::TargetId;
 use crate::meta::{Annotations, Meta};
 use crate::secret::SecretBytes;
@@ -163,6 +164,12 @@ pub struct Snapshot {
     pub inner_volumes: Vec<String>,
     /// The images that had last written the data, oldest first; empty if they are unknown.
     pub images: Vec<ServiceImage>,
+    /// Its place in the history of the data.
+    pub position: Position,
+    /// What that history says about it.
+    pub standing: Standing,
+    /// The architecture of the node that took it, such as `amd64`; empty if that is unknown.
+    pub architecture: String,
 }
 
 /// How many backups are kept for each period. It always keeps at least one.

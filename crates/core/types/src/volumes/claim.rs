@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::container::Mount;
+use crate::data_history::DataHistory;
 use crate::generation::{Generation, ReportedGenerations};
 use crate::id::{ClaimId, NodeId};
 use crate::meta::Meta;
@@ -107,6 +108,8 @@ pub struct Claim {
     pub writers: Vec<Writer>,
     /// The copies that restores have left on other nodes, at most one for each node.
     pub abandoned: Vec<AbandonedCopy>,
+    /// The last restore of the data, and whether it has gone backwards.
+    pub history: DataHistory,
 }
 
 /// A copy that a backup has replaced while its node was unreachable, and may have kept running.
@@ -195,6 +198,7 @@ impl Claim {
             generation: Generation::default(),
             writers: Vec::new(),
             abandoned: Vec::new(),
+            history: DataHistory::default(),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::backup::{Method, Retention, Snapshot};
+use crate::data_history::HistoryReport;
 use crate::id::{NodeId, OperationId, ReleaseId};
 use crate::local_snapshot::{LocalSnapshot, SnapshotRestore};
 use crate::meta::Meta;
@@ -151,6 +152,8 @@ pub struct OperationOutcome {
     pub total_bytes: u64,
     /// The state of the repository. The message describes any damage.
     pub integrity: Integrity,
+    /// What the node has found out about the history of the data.
+    pub history: HistoryReport,
     /// The [repositories](crate::backup::repository) that a listing of the cluster state has found
     /// on its target, including its own. Empty if they are unknown.
     pub repositories: Vec<String>,

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use cluster_state::{Action, Change, Guard, Plan, State, Step};
+use types::data_history::DataHistory;
 use types::generation::Generation;
 use types::level::COPY_GENERATIONS;
 use types::task::Eviction;
@@ -181,6 +182,8 @@ fn moved_to_newer_copy(claim: &Claim, NewerCopy { node, record }: NewerCopy<'_>)
     next.left_on.retain(|earlier| *earlier != node);
     next.generation.number = record.generation;
     next.generation.origin.clone_from(&record.origin);
+    // The change that the state has lost may have been a restore, or the end of a setback.
+    next.history = DataHistory::default();
     next
 }
 

@@ -12,11 +12,11 @@ use types::{Node, NodeId, Task};
 use super::applications::Applications;
 use super::{GroupState, Obstacle, Source};
 use crate::copies::HeldCopy;
-use crate::host_paths;
 use crate::moves::{tasks_using, unmet_constraint};
 use crate::request::check_node;
 use crate::restore_group::companions;
 use crate::schedule::Subject;
+use crate::{architectures, host_paths};
 
 /// What a group needs, or what a node has been given.
 #[derive(Debug, Clone, Copy, Default)]
@@ -234,22 +234,40 @@ impl<'a> Destinations<'a> {
         let full = || format!("node {name} has no room for all reservations of these services");
         let warning = rejection.or_else(|| is_full.then(full));
 
+        let of_architecture = self.architecture_warning(demand, node.id);
         let mut empty = demand.volumes.iter().filter(|(_, source)| *source == Source::Empty);
         Rank {
             has_warning: warning.is_some(),
+            changes_architecture: of_architecture.is_some(),
             has_older_copy: empty.any(|(copy, _)| copy.other_copies.contains(&node.id)),
             splits_application: !demand.application_nodes.contains(&node.id),
             claims: load.claims,
             node: node.id,
-            warning,
+            warning: match (warning, of_architecture) {
+                (Some(first), Some(second)) => Some(format!("{first}; {second}")),
+                (first, second) => first.or(second),
+            },
         }
+    }
+
+    /// A backup of an earlier release names no architecture, so it counts as the lost node's.
+    fn architecture_warning(&self, demand: &Demand<'_>, to: NodeId) -> Option<String> {
+        let restored = demand.volumes.iter().filter(|(_, source)| *source == Source::Backup);
+        restored.filter_map(|(copy, _)| copy.backup.as_ref()).find_map(|backup| {
+            match backup.architecture.as_str() {
+                "" => architectures::warning_between(self.view, self.lost, to),
+                written_on => architectures::warning(self.view, written_on, to),
+            }
+        })
     }
 }
 
 /// Orders destinations, the best first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::struct_excessive_bools, reason = "they are the keys of the order")]
 struct Rank {
     has_warning: bool,
+    changes_architecture: bool,
     /// Whether a volume that is meant to start empty would get stale data.
     has_older_copy: bool,
     splits_application: bool,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::Change;
-use control::volume::{self, generations};
+use control::volume::{self, generations, setbacks};
 use raft_store::ReplicatedStore;
 use raft_store::entropy::SystemEntropy;
 use raft_store::offload::blocking_if_large;
@@ -96,6 +96,15 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
     ) -> Reply<pb::ReportVolumesResponse> {
         let node = Caller::of(&request)?.node_id()?;
         let request = request.into_inner();
+
+        // The inventory must not wait for this, and the next backup compares the record again.
+        if request.begins_session || !request.missed_numbers.is_empty() {
+            let judge = |draft: &mut _| setbacks::report(draft, node, &request, &mut SystemEntropy);
+            if let Err(status) = self.control.edit(judge).await {
+                tracing::warn!(%node, error = status.message(), "cannot compare volumes with backups");
+            }
+        }
+
         let report = |draft: &mut _| volume::report(draft, node, request);
         self.control.edit(report).await?;
 
@@ -113,7 +122,16 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
         let _the_agent_asks_again = tokio::time::timeout(SNAPSHOT_WAIT, captured).await;
 
         let state = self.control.read().await?;
-        let answer = generations::check_start(&state, node, request).or_status()?;
+        let answer = generations::check_start(&state, node, request.clone()).or_status()?;
+
+        // The task is about to fill its volumes, so an empty one must be on record first.
+        if answer.wait_reason.is_empty()
+            && !setbacks::before_start(&state, node, &request).is_empty()
+        {
+            self.control
+                .edit(|draft: &mut _| setbacks::record_start(draft, node, &request))
+                .await?;
+        }
         Ok(Response::new(answer))
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use types::Timestamp;
 
+use super::steps::TAG_NUMBER;
 use super::{Patience, Restic};
 use crate::error::{Context, Error, Result};
 
@@ -39,7 +40,14 @@ impl Listed {
         let epoch = self.tags.iter().flatten().find_map(|tag| tag.strip_prefix(TAG_EPOCH))?;
         let epoch = epoch.parse().ok()?;
         let time = self.time.parse::<prost_types::Timestamp>().ok()?;
-        let time = Timestamp::from_parts(time.seconds, time.nanos);
+        let date = Timestamp::from_parts(time.seconds, time.nanos);
+
+        // A number is a time in milliseconds too, but one that follows the order of the snapshots.
+        let number = self.tags.iter().flatten().find_map(|tag| tag.strip_prefix(TAG_NUMBER));
+        let time = match number.and_then(|number| number.parse().ok()) {
+            Some(millis) => Timestamp::ZERO.plus(Duration::from_millis(millis)),
+            None => date,
+        };
         Some(Written { epoch, time, host: self.hostname })
     }
 }
@@ -105,6 +113,19 @@ mod tests {
     fn a_lost_original_is_no_rival() {
         assert_eq!(rival_day(&[(1, 20), (1, 21), (2, 22)], 2), None);
         assert_eq!(rival_day(&[(1, 20)], 0), None);
+    }
+
+    #[test]
+    fn a_date_in_the_future_does_not_bring_a_lost_original_to_life() {
+        let written = |time: &str, tags: [&str; 2]| {
+            let tags = Some(tags.map(str::to_owned).into());
+            Listed { time: time.to_owned(), hostname: String::new(), tags }.written().unwrap()
+        };
+        let all = [
+            written("2026-01-03T00:00:00Z", ["epoch=1", "number=5000"]),
+            written("2026-01-01T00:00:00Z", ["epoch=2", "number=6000"]),
+        ];
+        assert_eq!(rival(&all, 2), None);
     }
 
     #[test]

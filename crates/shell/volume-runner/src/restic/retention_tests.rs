@@ -53,7 +53,7 @@ impl Store {
     }
 
     async fn keep_last(&self, is_dump: bool) -> Result<()> {
-        self.restic().apply("last=1".parse().unwrap(), is_dump).await
+        self.restic().apply("last=1".parse().unwrap(), is_dump, &[]).await
     }
 
     async fn days(&self) -> Vec<u64> {
@@ -113,4 +113,25 @@ async fn a_restored_cluster_keeps_the_snapshots_of_its_original_until_that_is_lo
     store.back_up(113, FILES).await;
     store.keep_last(false).await.unwrap();
     assert_eq!(store.days().await, [113]);
+}
+
+#[tokio::test]
+#[ignore = "soak: runs restic many times"]
+async fn a_spared_snapshot_stays_and_a_marker_is_neither_listed_nor_deleted() {
+    let Some(store) = Store::new().await else { return };
+    for day in [101, 102, 103] {
+        store.back_up(day, FILES).await;
+    }
+    let restic = store.restic();
+    let first = restic.snapshots("").await.unwrap().remove(0);
+
+    let empty = tempfile::tempdir().unwrap();
+    fs::create_dir(empty.path().join(DATA)).unwrap();
+    let mut step = crate::timeline::tests::return_to(&first.id, 2, 104 * DAY_SECS * 1_000);
+    step.snapshot.origin = "own".to_owned();
+    restic.mark_return(empty.path(), &step, first.time).await.unwrap();
+
+    restic.apply("last=1".parse().unwrap(), false, std::slice::from_ref(&first.id)).await.unwrap();
+    assert_eq!(store.days().await, [101, 103]);
+    assert!(restic.timeline().await.unwrap().ends_with(&first.id));
 }

@@ -160,7 +160,7 @@ impl World {
         let request = pb::CheckStartRequest {
             task_id: task.id.to_string(),
             copies: self.copies.read(&state, node),
-            image_volumes: Vec::new(),
+            ..<_>::default()
         };
         let answer = generations::check_start(&state, node, request).map_err(|e| e.to_string())?;
         let skips_wait = self.bug == Some(Bug::StartBeforeSnapshot)

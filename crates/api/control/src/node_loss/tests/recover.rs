@@ -171,7 +171,7 @@ fn a_backup_without_a_record_counts_unless_it_is_older_than_the_volume_or_a_dump
             target: "offsite".to_owned(),
             time_ns,
             dump,
-            snapshot: String::new(),
+            ..<_>::default()
         });
         assert_eq!(world.groups(&request)[0].problem.is_empty(), counts);
     }

@@ -108,6 +108,7 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
         has_predecessor: volume_operations::has_predecessor(state, operation),
         inner_volumes: inner_volumes(state, operation),
         writers: writers(state, operation),
+        history: history(state, operation, volume, slot),
         epoch: state.epoch(),
         blob_files: blob_files(state, operation),
         location: target.location.clone(),
@@ -116,6 +117,29 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
         hostname: state.node_name(operation.node),
         origin,
         ..pb::OperationOrder::default()
+    })
+}
+
+/// Returns what the state knows about the data in the repository of `volume` and `slot`.
+fn history(
+    state: &State,
+    operation: &Operation,
+    volume: &str,
+    slot: u64,
+) -> Option<pb::HistoryOrder> {
+    let known = volume_operations::known_history(state, operation, volume, slot)?;
+    let architecture = state.nodes().get(operation.node).and_then(|node| node.architecture());
+
+    Some(pb::HistoryOrder {
+        next: Some(known.next.into()),
+        is_confirmed: known.is_confirmed,
+        node_id: operation.node.to_string(),
+        architecture: architecture.unwrap_or_default(),
+        compares_record: known.compares_record,
+        recorded_number: known.recorded_number.unwrap_or_default(),
+        has_setback: known.has_setback,
+        restored_snapshot: known.restored.map(|snapshot| snapshot.id.clone()).unwrap_or_default(),
+        restored_at: known.restored.map(|snapshot| snapshot.position.into()),
     })
 }
 

@@ -245,3 +245,24 @@ fn an_earlier_image_on_restored_data_is_a_downgrade() {
     let problems = monitoring::problems::list(&shop.0.state, &managers, shop.0.now);
     assert!(problems.iter().any(|problem| problem.kind == "image-downgraded"), "{problems:?}");
 }
+
+#[test]
+fn a_restart_on_data_that_a_command_has_migrated_is_a_downgrade_until_the_next_update() {
+    let restart = |shop: &mut Shop| {
+        let mut spec = ServiceSpec::clone(&shop.service("db").unwrap().spec);
+        spec.task.force_update += 1;
+        shop.update_by_hand("db", spec);
+        shop.finish_work(|_| false);
+
+        let managers = monitoring::problems::Managers::default();
+        let problems = monitoring::problems::list(&shop.0.state, &managers, shop.0.now);
+        problems.iter().any(|problem| problem.kind == "image-downgraded")
+    };
+    let mut shop = Shop::with_data(&[db(1)]);
+    assert!(!restart(&mut shop));
+
+    shop.run_command_after_snapshot(db(2));
+    shop.remove_by_hand("db-run");
+    assert!(restart(&mut shop));
+    assert!(!restart(&mut shop));
+}

@@ -6,7 +6,7 @@ use types::writer::Writer;
 use types::{Claim, ClaimId, Inventory, NodeId, Timestamp};
 
 use super::generation::{read_records, records};
-use super::replication;
+use super::{data_history, replication};
 use crate::record::field::{Result, column, id, id_bytes, ids, meta, read_meta};
 use crate::swarm::v1;
 
@@ -27,6 +27,7 @@ pub(crate) fn claim(claim: &Claim) -> v1::ClaimRecord {
         epoch: claim.generation.epoch,
         writers: claim.writers.iter().cloned().map(Into::into).collect(),
         abandoned: claim.abandoned.iter().map(write_abandoned).collect(),
+        history: data_history::history(&claim.history),
     }
 }
 
@@ -49,6 +50,7 @@ pub(crate) fn read_claim(record: v1::ClaimRecord) -> Result<Claim> {
         },
         writers: record.writers.into_iter().map(Into::into).collect(),
         abandoned: record.abandoned.iter().map(read_abandoned).collect::<Result<_>>()?,
+        history: data_history::read_history(record.history.unwrap_or_default()),
     })
 }
 

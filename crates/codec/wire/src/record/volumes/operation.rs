@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use types::backup::{Method, Retention, Snapshot};
+use types::backup::{Method, Retention};
 use types::id::ReleaseId;
 use types::local_snapshot::{LocalSnapshot, SnapshotRestore};
 use types::operation::{Integrity, Move, OperationKind, OperationOutcome, Phase, Restore, Verify};
 use types::writer::ServiceImage;
 use types::{Annotations, NodeId, Operation, OperationId, SecretBytes, Target, TargetId};
 
+use super::data_history;
 use crate::record::field::{
     RecordError, Result, id, id_bytes, meta, optional_id, optional_id_bytes, read_meta,
 };
@@ -308,21 +309,11 @@ impl From<RepositoryIntegrity> for Integrity {
 
 impl From<&OperationOutcome> for v1::OperationOutcome {
     fn from(outcome: &OperationOutcome) -> Self {
-        let snapshot = |snapshot: &Snapshot| v1::BackupSnapshot {
-            id: snapshot.id.clone(),
-            time_ns: snapshot.time.0,
-            bytes: snapshot.bytes,
-            host: snapshot.host.clone(),
-            dump: snapshot.is_dump,
-            scheduled: snapshot.is_scheduled,
-            origin: snapshot.origin.clone(),
-            inner_volumes: snapshot.inner_volumes.clone(),
-            images: snapshot.images.iter().cloned().map(Into::into).collect(),
-        };
         Self {
             integrity: RepositoryIntegrity::from(outcome.integrity).into(),
             message: outcome.message.clone(),
-            snapshots: outcome.snapshots.iter().map(snapshot).collect(),
+            snapshots: outcome.snapshots.iter().map(Into::into).collect(),
+            history: data_history::report(&outcome.history),
             previous_volume: outcome.previous.clone(),
             repositories: outcome.repositories.clone(),
             paused_ms: outcome.paused_millis,
@@ -334,21 +325,11 @@ impl From<&OperationOutcome> for v1::OperationOutcome {
 
 impl From<v1::OperationOutcome> for OperationOutcome {
     fn from(outcome: v1::OperationOutcome) -> Self {
-        let snapshot = |snapshot: v1::BackupSnapshot| Snapshot {
-            id: snapshot.id,
-            time: types::Timestamp(snapshot.time_ns),
-            bytes: snapshot.bytes,
-            host: snapshot.host,
-            is_dump: snapshot.dump,
-            is_scheduled: snapshot.scheduled,
-            origin: snapshot.origin,
-            inner_volumes: snapshot.inner_volumes,
-            images: snapshot.images.into_iter().map(Into::into).collect(),
-        };
         Self {
             integrity: outcome.integrity().into(),
             message: outcome.message,
-            snapshots: outcome.snapshots.into_iter().map(snapshot).collect(),
+            snapshots: outcome.snapshots.into_iter().map(Into::into).collect(),
+            history: data_history::read_report(outcome.history.unwrap_or_default()),
             previous: outcome.previous_volume,
             repositories: outcome.repositories,
             paused_millis: outcome.paused_ms,

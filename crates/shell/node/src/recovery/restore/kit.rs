@@ -10,6 +10,7 @@ use std::path::Path;
 use cluster_state::{Draft, State};
 use seal::Key;
 use types::backup::Snapshot;
+use types::data_history::Standing;
 use volume_runner::StateRepository;
 use wire::kit::{Kit, KitTarget};
 use wire::state_backup::{self, BackupError};
@@ -133,16 +134,14 @@ impl Search {
             }
         }
 
-        self.found.sort_by_key(|found| found.snapshot.time);
+        self.found.sort_by_key(|found| found.snapshot.step());
         !targets.is_empty()
     }
 
     fn choose(&self, options: &KitOptions) -> Result<Found> {
         let cluster = &options.kit.cluster;
         let Some(prefix) = &options.snapshot else {
-            let newest = self.found.iter().rfind(|found| found.snapshot.origin == *cluster);
-            let missing = format!("no target of the kit has a backup of cluster {cluster}");
-            return newest.cloned().ok_or_else(|| self.explain(&missing));
+            return self.newest_of(cluster);
         };
 
         let mut matches = self.found.iter().filter(|found| found.snapshot.id.starts_with(prefix));
@@ -151,6 +150,25 @@ impl Search {
             (Some(_), Some(_)) => Err(format!("several snapshots begin with {prefix}")),
             (None, _) => Err(self.explain(&format!("no target of the kit has snapshot {prefix}"))),
         }
+    }
+
+    /// Returns the last snapshot of a cluster, unless two copies of that cluster have written.
+    fn newest_of(&self, cluster: &str) -> Result<Found> {
+        let own = || self.found.iter().filter(|found| found.snapshot.origin == cluster);
+        let missing = format!("no target of the kit has a backup of cluster {cluster}");
+        let newest = own().next_back().ok_or_else(|| self.explain(&missing))?;
+        if newest.snapshot.standing != Standing::Contested {
+            return Ok(newest.clone());
+        }
+
+        let candidates: Vec<_> = own()
+            .filter(|found| found.snapshot.standing == Standing::Contested)
+            .map(|found| format!("{} by node {}", found.describe(), found.snapshot.host))
+            .collect();
+        Err(format!(
+            "two clusters have continued the same state: {}\nhint: select one with --snapshot",
+            candidates.join(", and ")
+        ))
     }
 
     /// Adds what the search has met to the message that it has found nothing.
@@ -200,7 +218,7 @@ impl Search {
     /// Returns a hint that names the snapshot before one that cannot be used, if there is one.
     fn hint_at_earlier(&self, unusable: &Snapshot) -> String {
         let is_earlier = |found: &&Found| {
-            found.snapshot.origin == unusable.origin && found.snapshot.time < unusable.time
+            found.snapshot.origin == unusable.origin && found.snapshot.step() < unusable.step()
         };
         self.found.iter().rfind(is_earlier).map_or_else(String::new, |earlier| {
             format!("\nhint: --snapshot selects an earlier one, such as {}", earlier.describe())
@@ -332,6 +350,15 @@ mod tests {
         assert!(chosen(&foreign, None).unwrap_err().contains("of cluster other; --snapshot"));
         assert_eq!(chosen(&foreign, Some("0")).unwrap(), "0");
         assert!(chosen(&foreign, Some("f")).unwrap_err().contains("has snapshot f"));
+    }
+
+    #[test]
+    fn the_state_of_a_cluster_with_two_living_copies_is_restored_only_by_choice() {
+        let mut search = search(&["own", "own"]);
+        search.found.iter_mut().for_each(|found| found.snapshot.standing = Standing::Contested);
+
+        assert!(chosen(&search, None).unwrap_err().ends_with("select one with --snapshot"));
+        assert_eq!(chosen(&search, Some("0")).unwrap(), "0");
     }
 
     #[test]

@@ -1,0 +1,117 @@
+//! The history of a volume's data: the order of its backups, restores to earlier ones, and data
+//! that has gone backwards.
+//!
+//! A date says nothing certain about that order, because clocks are wrong at times. So each backup
+//! and each restore is a *step* with a [`Position`]. A *setback* is the finding that a volume's
+//! data does not continue its last backup. See `design/data-history.md`.
+
+use crate::backup::Snapshot;
+use crate::time::Timestamp;
+
+const NANOS_PER_MILLI: u64 = 1_000_000;
+
+/// The place of a backup or a restore in the history of its data. Steps of releases before 0.7.0
+/// have the default value.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Position {
+    /// The [generation](crate::generation::Generation) of the copy; for the cluster state, its
+    /// epoch.
+    pub generation: u64,
+    /// Exceeds the number of every earlier step in the same repository.
+    pub number: u64,
+}
+
+impl Position {
+    /// Whether the step has a number.
+    pub fn is_known(self) -> bool {
+        self.number > 0
+    }
+}
+
+/// Returns the lowest number of a step at this time. Numbers are milliseconds as long as all clocks
+/// are right, which lets them be compared with the dates of older backups, and between targets.
+pub fn number_at(time: Timestamp) -> u64 {
+    time.0 / NANOS_PER_MILLI
+}
+
+/// What the history of a repository says about one of its snapshots.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Standing {
+    /// Nothing beyond its position.
+    #[default]
+    Ordinary,
+    /// The volume was restored from it, and has not been backed up since. Its position is that of
+    /// the restore.
+    Restored,
+    /// It was taken during a setback that nobody has accepted.
+    Doubted,
+    /// It is the last one of a copy that has been backed up at the same time as another.
+    Contested,
+}
+
+/// Why data does not count as the continuation of its last backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// The record beside the volume is from before that backup.
+    OlderDisk,
+    /// A task has started on the volume while it was empty, although that backup has files.
+    Emptied,
+    /// The record beside the volume is missing or damaged, so the disk may be older.
+    NoRecord,
+}
+
+/// A snapshot, and the name of the target that has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredBackup {
+    /// Name of the target.
+    pub target: String,
+    /// The snapshot.
+    pub snapshot: Snapshot,
+}
+
+/// Data that has gone backwards, or may have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Setback {
+    /// What was observed.
+    pub cause: Cause,
+    /// The last backup from before it.
+    pub last_good: StoredBackup,
+}
+
+/// What a claim knows about the history of its data. Below feature level 7, it has only default
+/// values.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DataHistory {
+    /// When a user last chose the data, by restoring a backup or by accepting a setback. Earlier
+    /// backups do not have that data.
+    pub chosen_at: Timestamp,
+    /// The backup that was restored then, with the position of the restore.
+    pub restored: Option<Box<StoredBackup>>,
+    /// The setback that awaits a user's choice.
+    pub setback: Option<Box<Setback>>,
+}
+
+/// What the node of a backup, a listing or a restore has found out about the history.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HistoryReport {
+    /// The position of the operation. For a restore, the generation is one that exceeds all of the
+    /// volume's in the repository.
+    pub position: Position,
+    /// Of a backup: whether its number is in the record beside the volume.
+    pub is_recorded: bool,
+    /// Of a dump: whether the volume held files. For any other backup, its size tells.
+    pub has_files: bool,
+    /// Of a restore: whether later snapshots exist, so that the repository must learn of it.
+    pub is_return: bool,
+    /// Why the volume does not continue its last backup, if it does not.
+    pub setback: Option<Cause>,
+    /// That backup, if the node has found it in the repository.
+    pub last_good: Option<Box<Snapshot>>,
+}
+
+impl Snapshot {
+    /// Returns the key by which snapshots are ordered. One without a number goes by its date.
+    pub fn step(&self) -> u64 {
+        if self.position.is_known() { self.position.number } else { number_at(self.time) }
+    }
+}

@@ -1,0 +1,215 @@
+//! Restores are steps in the history of the data, and only a user ends a setback.
+
+use types::backup::Snapshot;
+use types::data_history::{Cause, HistoryReport, Position};
+use types::level::DATA_HISTORY;
+
+use super::*;
+
+impl World {
+    fn data_claim(&self) -> Claim {
+        Claim::clone(self.state.claim("data", 1).unwrap())
+    }
+
+    fn ends_with(&mut self, id: OperationId, outcome: OperationOutcome) {
+        let operation = self.get(id).clone();
+        let progress = (Phase::Done, outcome);
+        let actions =
+            report(&self.state, (&operation, operation.node), progress, &mut self.entropy);
+        self.write(actions);
+        self.wait(SECOND);
+    }
+
+    /// Returns the position that the node of an operation gives it.
+    fn position_of(&self, id: OperationId) -> Position {
+        known_history(&self.state, self.get(id), "data", 1).unwrap_or_default().next
+    }
+
+    /// Lets the active backup or a new one store a snapshot, and returns that.
+    fn stores(&mut self, name: &str, bytes: u64) -> Snapshot {
+        let active = self.active().pop().map(|backup| backup.id);
+        let id = active.unwrap_or_else(|| self.ask(RequestKind::Backup(None)).unwrap());
+        self.reports(id, &[Phase::Running]);
+
+        let position = self.position_of(id);
+        let origin = self.data_claim().origin();
+        let snapshot = Snapshot { id: name.to_owned(), bytes, origin, position, ..<_>::default() };
+        let history = HistoryReport { position, is_recorded: true, ..<_>::default() };
+        let snapshots = vec![snapshot.clone()];
+        self.ends_with(id, OperationOutcome { snapshots, history, ..<_>::default() });
+        snapshot
+    }
+
+    fn restores(&mut self, snapshot: &Snapshot) {
+        let id = self.restore(2, None).unwrap();
+        self.reports(id, &[Phase::Running, Phase::Stopping]);
+        self.end_task();
+        self.ends_with(
+            id,
+            OperationOutcome { snapshots: vec![snapshot.clone()], ..<_>::default() },
+        );
+    }
+
+    fn starts_empty(&mut self) {
+        let mut task = self.task().clone();
+        task.meta.created_at = self.now;
+        let action = setbacks::after_empty_start(&self.state, &self.data_claim(), &task);
+        self.write(action.into_iter().collect());
+    }
+
+    fn misses(&mut self, snapshot: &Snapshot, cause: Cause) {
+        let number = snapshot.position.number;
+        let action = setbacks::after_missed_number(&self.state, &self.data_claim(), number, cause);
+        self.write(action.into_iter().collect());
+    }
+
+    fn accepts(&mut self) {
+        self.write(vec![setbacks::accept(&self.state, &self.data_claim()).unwrap()]);
+        self.wait(SECOND);
+    }
+
+    fn planned_snapshot(&self) -> String {
+        Copies::of(&self.state).on(node(2)).remove(0).backup.unwrap().snapshot
+    }
+
+    fn last_good_snapshot(&self) -> Option<String> {
+        Some(self.data_claim().history.setback?.last_good.snapshot.id)
+    }
+}
+
+fn scheduled() -> World {
+    let mut world = World::new(&[("to", "offsite")], false);
+    world.wait(SECOND);
+    world
+}
+
+#[test]
+fn a_restored_snapshot_is_planned_until_the_backup_that_the_restore_starts() {
+    let mut world = scheduled();
+    let good = world.stores("good", 9);
+    world.stores("mistake", 9);
+
+    world.restores(&good);
+    assert_eq!(world.planned_snapshot(), "good");
+    assert_eq!(world.active(), []);
+
+    world.wait(MINUTE / 2);
+    assert_eq!(world.active().len(), 1);
+    world.stores("after", 9);
+    assert_eq!(world.planned_snapshot(), "after");
+    world.wait(HOUR);
+    assert_eq!(world.active(), []);
+}
+
+#[test]
+fn the_backup_after_a_restore_gives_way_to_a_request() {
+    let mut world = scheduled();
+    let good = world.stores("good", 9);
+    world.restores(&good);
+    world.wait(MINUTE / 2);
+
+    let again = world.restore(2, None).unwrap();
+    assert_eq!(world.active().iter().map(|one| one.id).collect::<Vec<_>>(), [again]);
+}
+
+#[test]
+fn a_setback_outlasts_later_backups_and_ends_with_a_restore() {
+    let mut world = scheduled();
+    let good = world.stores("good", 9);
+    world.misses(&good, Cause::OlderDisk);
+    world.stores("older", 9);
+
+    assert_eq!(world.problems(), [BACKWARDS]);
+    let hint = setbacks::describe(&world.state, &world.data_claim()).unwrap().hint;
+    assert!(hint.contains("restore data --target offsite --snapshot good`"), "{hint}");
+
+    world.restores(&good);
+    world.misses(&good, Cause::OlderDisk);
+    assert!(world.problems().is_empty());
+}
+
+#[test]
+fn an_observation_about_an_earlier_backup_or_generation_does_not_count() {
+    let mut world = scheduled();
+    let first = world.stores("first", 9);
+    let second = world.stores("second", 9);
+    world.misses(&first, Cause::OlderDisk);
+    assert_eq!(world.last_good_snapshot(), None);
+
+    world.misses(&second, Cause::NoRecord);
+    assert_eq!(world.problems(), [UNPROVEN]);
+    let listing = world.ask(RequestKind::Backup(None)).unwrap();
+    world.reports(listing, &[Phase::Running]);
+    let position = world.position_of(listing);
+
+    world.accepts();
+    let history = HistoryReport { position, setback: Some(Cause::NoRecord), ..<_>::default() };
+    world.ends_with(listing, OperationOutcome { history, ..<_>::default() });
+    assert!(world.problems().is_empty());
+}
+
+#[test]
+fn an_empty_start_is_a_setback_only_if_the_data_had_files() {
+    let mut world = scheduled();
+    world.starts_empty();
+    let empty = world.stores("empty", 0);
+    world.starts_empty();
+    assert_eq!(world.last_good_snapshot(), None);
+
+    world.stores("full", 9);
+    world.starts_empty();
+    assert_eq!(world.last_good_snapshot().unwrap(), "full");
+
+    world.accepts();
+    world.starts_empty();
+    assert_eq!(world.last_good_snapshot(), None);
+
+    let full = world.stores("again", 9);
+    world.restores(&empty);
+    world.starts_empty();
+    assert_eq!(world.last_good_snapshot(), None);
+
+    world.restores(&full);
+    world.starts_empty();
+    assert_eq!(world.last_good_snapshot().unwrap(), "again");
+}
+
+#[test]
+fn a_manager_learns_from_the_repository_that_its_state_has_gone_back_too() {
+    let mut world = scheduled();
+    let known = world.stores("known", 9);
+    assert_eq!(setbacks::comparisons(&world.state, node(2), &mut world.entropy), []);
+
+    let holder = Node::clone(world.state.nodes().get(node(2)).unwrap());
+    world.write(vec![Action::Update(Node { role: NodeRole::Manager, ..holder }.into())]);
+    for _twice in 0..2 {
+        let listings = setbacks::comparisons(&world.state, node(2), &mut world.entropy);
+        world.write(listings);
+    }
+    let [listing] = world.active().try_into().unwrap();
+
+    let forgotten = Position { generation: u64::MAX / 2, number: known.position.number + 1 };
+    let history = HistoryReport {
+        position: world.position_of(listing.id),
+        setback: Some(Cause::OlderDisk),
+        last_good: Some(Box::new(Snapshot { id: "later".into(), position: forgotten, ..known })),
+        ..<_>::default()
+    };
+    world.reports(listing.id, &[Phase::Running]);
+    world.ends_with(listing.id, OperationOutcome { history, ..<_>::default() });
+    assert_eq!(world.last_good_snapshot().unwrap(), "later");
+
+    world.accepts();
+    assert!(world.data_claim().generation.number > forgotten.generation);
+}
+
+#[test]
+fn nothing_is_stored_below_the_level() {
+    let mut world = World::at_level(DATA_HISTORY - 1, &[("to", "offsite")], false);
+    world.wait(SECOND);
+    let good = world.stores("good", 9);
+    world.starts_empty();
+    world.restores(&good);
+
+    assert_eq!(world.data_claim().history, <_>::default());
+}

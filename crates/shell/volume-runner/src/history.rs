@@ -1,0 +1,214 @@
+//! What backups, listings and restores do for the history of a volume's data: they compare the
+//! record beside the volume with the [timeline](crate::timeline), and add their steps to both.
+//!
+//! The record is not advanced during a setback. It is the evidence, and the report of a backup may
+//! never reach the leader. See `design/data-history.md`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use executor::backup_record;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use types::backup::Snapshot;
+use types::data_history::{HistoryReport, Position, Standing};
+use types::operation::{OperationOutcome, Restore};
+use wire::swarm::v1::HistoryOrder;
+
+use crate::disk::{self, DATA};
+use crate::error::{Error, Result};
+use crate::job::Job;
+use crate::journal::Journal;
+use crate::restic::Restic;
+use crate::retention;
+use crate::timeline::{Step, Timeline};
+
+/// How long the tasks of a restored volume wait for its marker.
+const MARKER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Bounds the listings that run at once. A manager that connects gets one for each of its volumes.
+static LISTINGS: Semaphore = Semaphore::const_new(8);
+
+/// Lists a repository, and compares it with the volume if this node has that.
+pub(crate) async fn list(job: &Job, restic: &Restic<'_>) -> Result<OperationOutcome> {
+    let _turn = job.unless_canceled(LISTINGS.acquire()).await?;
+    let timeline = restic.timeline_of(&job.operation.volume).await?;
+
+    Ok(OperationOutcome {
+        history: compare(job, &timeline).await.unwrap_or_default(),
+        snapshots: timeline.snapshots(),
+        ..OperationOutcome::default()
+    })
+}
+
+/// Compares the record beside the volume with a timeline. It is read second, so it cannot lack a
+/// backup that has ended meanwhile. Returns `None` if it cannot be read now.
+async fn compare(job: &Job, timeline: &Timeline) -> Option<HistoryReport> {
+    let known = job.order.history.as_ref()?;
+    let mut report =
+        HistoryReport { position: known.next.unwrap_or_default().into(), ..<_>::default() };
+
+    if known.compares_record {
+        let home = home(job).await?;
+        let record = tokio::task::spawn_blocking(move || backup_record::read(&home)).await;
+        report.setback = timeline.find_setback(record.ok()?.ok()?);
+    }
+    if report.setback.is_some() {
+        report.last_good = timeline.last_good().map(Box::new);
+    }
+    Some(report)
+}
+
+async fn home(job: &Job) -> Option<PathBuf> {
+    let storage = job.node.volumes().storage(&job.operation.volume).await.ok()??;
+    storage.home().map(Path::to_owned)
+}
+
+/// A backup on its way into the history.
+pub(crate) struct NextStep {
+    /// The steps before it, or why they are unknown. A damaged listing must not prevent a backup.
+    timeline: Result<Timeline>,
+    /// Whether the record was read, and may be advanced.
+    is_compared: bool,
+    pub(crate) step: Step,
+    pub(crate) report: HistoryReport,
+}
+
+impl NextStep {
+    /// Numbers a backup, and looks for a setback. Call it before the data is captured.
+    pub(crate) async fn begin(job: &Job, restic: &Restic<'_>) -> Self {
+        let timeline = restic.timeline().await;
+        let unlisted = Timeline::new(Vec::new(), &job.order);
+        let listed = timeline.as_ref().unwrap_or(&unlisted);
+
+        let compared = compare(job, listed).await;
+        let is_compared = timeline.is_ok() && compared.is_some();
+        let mut report = compared.unwrap_or_default();
+        let mut step = Step { epoch: job.order.epoch, ..Step::default() };
+
+        if let Some(known) = &job.order.history {
+            let generation = known.next.unwrap_or_default().generation;
+            report.position = Position { generation, number: listed.next_number() };
+            step.snapshot.position = report.position;
+            step.snapshot.architecture.clone_from(&known.architecture);
+
+            let restore = known.restored_at.filter(|restore| restore.generation == generation);
+            step.base = restore.map(|restore| restore.number);
+        }
+        Self { timeline, is_compared, step, report }
+    }
+
+    /// Records the backup beside the volume. Call it between the capture and the upload.
+    pub(crate) async fn record(&mut self, job: &Job) {
+        let Some(HistoryOrder { node_id, .. }) = &job.order.history else {
+            return;
+        };
+
+        // A task may have started on an empty volume while the backup was waiting.
+        self.step.is_doubted = self.report.setback.is_some() || *job.has_setback.borrow();
+        if self.step.is_doubted || !self.is_compared || job.operation.volume.is_empty() {
+            return;
+        }
+        let Some(home) = home(job).await else {
+            return;
+        };
+
+        let position = self.report.position;
+        match tokio::task::spawn_blocking(move || backup_record::advance(&home, position)).await {
+            Ok(Ok(())) => {
+                self.step.recorded_on = Some(node_id.clone());
+                self.report.is_recorded = true;
+            }
+            failed => tracing::warn!(error = ?failed, "cannot record a backup beside its volume"),
+        }
+    }
+
+    /// Returns the IDs of the snapshots that the retention must spare after this backup.
+    pub(crate) fn spared(&self, job: &Job) -> Result<Vec<String>> {
+        let timeline = self.timeline.as_ref().map_err(Clone::clone)?;
+        if *job.has_setback.borrow() && !self.step.is_doubted {
+            return Err(Error::new("the data has gone backwards during the backup"));
+        }
+        Ok(retention::spared(timeline, &self.step))
+    }
+
+    /// Fails if another cluster continues the data too, so that all snapshots were spared.
+    pub(crate) fn check_uncontested(&self) -> Result<()> {
+        let mut timeline = self.timeline.clone()?;
+        timeline.push(self.step.clone());
+        if !timeline.is_contested() {
+            return Ok(());
+        }
+
+        Err(Error::new("another cluster backs up its own copy of this data to the repository")
+            .hint("stop one of the two clusters; retention resumes 8 days after its last backup"))
+    }
+}
+
+/// Returns the step that the restore of a snapshot takes.
+pub(crate) fn of_restore(
+    job: &Job,
+    restore: &Restore,
+    timeline: &Timeline,
+    snapshot: &Snapshot,
+) -> HistoryReport {
+    let is_in_place =
+        (&restore.source, restore.source_slot) == (&job.operation.volume, job.operation.slot);
+    if !is_in_place || job.order.history.is_none() {
+        return HistoryReport::default();
+    }
+
+    let position =
+        Position { generation: timeline.next_generation(), number: timeline.next_number() };
+    let settles_doubt = timeline.is_contested() || snapshot.standing == Standing::Doubted;
+    let is_return = settles_doubt || !timeline.ends_with(&snapshot.id);
+    HistoryReport { position, is_return, ..HistoryReport::default() }
+}
+
+/// Tells the repository of a restore that has replaced the data, so that a recovery follows it even
+/// without the cluster state. A failure leaves that to the backup which the restore starts.
+pub(crate) async fn mark_return(job: &Job, journal: &Journal, outcome: &OperationOutcome) {
+    let Some(restored) = outcome.snapshots.first() else {
+        return;
+    };
+    if !outcome.history.is_return || job.order.is_read_only {
+        return;
+    }
+
+    let dir = job.node.dir.join(format!("{}.marker", job.operation.id));
+    let step = return_step(job, restored, outcome.history.position);
+    let stop = job.cancel.child_token();
+    let store = async {
+        disk::create_private(&dir.join(DATA))?;
+        let restic = Restic { cancel: &stop, ..job.restic(journal)? };
+
+        // With an earlier date than a real snapshot, it is never what restic calls the latest.
+        restic.mark_return(&dir, &step, restored.time.minus(Duration::from_secs(1))).await
+    };
+
+    // restic is interrupted instead of dropped, so that it removes its lock.
+    let mut store = Box::pin(store);
+    let stored = if let Ok(stored) = timeout(MARKER_TIMEOUT, &mut store).await {
+        stored
+    } else {
+        stop.cancel();
+        store.await
+    };
+    if let Err(error) = stored.and(disk::remove(&dir).await) {
+        tracing::warn!(id = %job.operation.id, ?error, "cannot mark a restore in the repository");
+    }
+}
+
+fn return_step(job: &Job, restored: &Snapshot, position: Position) -> Step {
+    // A volume without a claim has no origin of its own yet.
+    let next = job.order.history.as_ref().and_then(|known| known.next);
+    let has_claim = next.is_some_and(|next| next.generation > 0);
+    let origin = if has_claim { &job.order.origin } else { &restored.origin };
+
+    Step {
+        snapshot: Snapshot { origin: origin.clone(), position, ..Snapshot::default() },
+        returns_to: Some(restored.id.clone()),
+        epoch: job.order.epoch,
+        ..Step::default()
+    }
+}
