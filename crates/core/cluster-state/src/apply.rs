@@ -117,7 +117,7 @@ impl<'a> Applier<'a> {
     }
 
     fn record_change(&mut self, change: Change) {
-        change.update_digest(&mut self.state.digest);
+        change.update_digests(&mut self.state.digests);
         if let Change::Service(diff) = &change {
             let ports = &mut self.state.ports;
             diff.old.iter().for_each(|old| ports.remove(old));

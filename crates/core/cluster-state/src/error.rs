@@ -5,60 +5,63 @@ use std::fmt;
 use types::{ServiceId, TaskId, TaskState};
 
 /// Kind of object.
+///
+/// The numbers are part of the [`Digest`](crate::Digest), which is stored in the log. Give a new kind
+/// a number that was never used, and never change one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// The cluster.
-    Cluster,
+    Cluster = 0,
     /// A node.
-    Node,
+    Node = 1,
     /// A service.
-    Service,
+    Service = 2,
     /// A task.
-    Task,
+    Task = 3,
     /// A network.
-    Network,
+    Network = 4,
     /// A secret.
-    Secret,
+    Secret = 5,
     /// A config.
-    Config,
+    Config = 6,
     /// A cluster volume.
-    Volume,
+    Volume = 7,
     /// An extension.
-    Extension,
+    Extension = 8,
     /// A resource.
-    Resource,
+    Resource = 9,
     /// A volume claim.
-    Claim,
+    Claim = 10,
     /// The volumes of a node.
-    Inventory,
+    Inventory = 11,
     /// The HTTP ingress.
-    Ingress,
+    Ingress = 12,
     /// The ingress proxy of a node.
-    Proxy,
+    Proxy = 13,
     /// The certificate of a routed host.
-    HostCertificate,
+    HostCertificate = 14,
     /// An image that the managers store.
-    StoredImage,
+    StoredImage = 15,
     /// A backup target.
-    Target,
+    Target = 16,
     /// An operation on a volume.
-    Operation,
+    Operation = 17,
     /// A user.
-    User,
+    User = 18,
     /// A stack.
-    Stack,
+    Stack = 19,
     /// A user CA.
-    UserAuthority,
+    UserAuthority = 20,
     /// The variables of a project.
-    ProjectVariables,
+    ProjectVariables = 21,
     /// A webhook.
-    Webhook,
+    Webhook = 22,
     /// A release of a stack.
-    Release,
+    Release = 23,
     /// The repository from which a stack is deployed.
-    GitSource,
+    GitSource = 24,
     /// The two copies of replicated volumes.
-    ReplicationGroup,
+    ReplicationGroup = 25,
 }
 
 impl Kind {

@@ -13,7 +13,7 @@ use types::{
     Resource, Secret, SecretId, Service, ServiceId, ServiceSpec, StoredImage, Timestamp, Volume,
 };
 
-use crate::digest::Digest;
+use crate::digest::Digests;
 use crate::ports::PortIndex;
 use crate::table::Table;
 use crate::tasks::TaskTable;
@@ -34,7 +34,7 @@ pub struct Revision {
 pub struct State {
     pub(crate) version: u64,
     pub(crate) time: Timestamp,
-    pub(crate) digest: Digest,
+    pub(crate) digests: Digests,
     pub(crate) clusters: Table<Cluster>,
     pub(crate) nodes: Table<Node>,
     pub(crate) services: Table<Service>,
@@ -70,11 +70,6 @@ impl State {
     /// Returns the version of the last applied transaction, or 0 before the first.
     pub fn version(&self) -> u64 {
         self.version
-    }
-
-    /// Returns the digest that managers compare to detect divergence.
-    pub fn digest(&self) -> Digest {
-        self.digest
     }
 
     /// Returns the time of the last transaction. It never decreases, even if the managers' clocks
