@@ -6,8 +6,8 @@ use types::{ServiceId, TaskId, TaskState};
 
 /// Kind of object.
 ///
-/// The numbers are part of the [`Digest`](crate::Digest), which is stored in the log. Give a new kind
-/// a number that was never used, and never change one.
+/// The numbers are part of the [`Digest`](crate::Digest), which is stored in the log. Give a new
+/// kind a number that was never used, and never change one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
     /// The cluster.
