@@ -7,6 +7,7 @@
 //! - `callgrind` counts the instructions of hot paths.
 //! - `sim` runs whole clusters in simulated time.
 //! - `torture` injects faults into real clusters.
+//! - `mutants` measures how many planted bugs a crate's own tests notice.
 //! - `package` builds the packages.
 //! - `soak` runs every check that is too slow for `.ci/run`.
 
@@ -14,6 +15,7 @@ mod bench;
 mod callgrind;
 mod manual;
 mod measure;
+mod mutants;
 mod package;
 mod proto;
 mod rings;
@@ -45,6 +47,7 @@ fn main() -> ExitCode {
         Some("package") => exit_code(package::run(&args[1..])),
         Some("proto") => proto::run(&args[1..]),
         Some("measure") => measure::run(&args[1..]),
+        Some("mutants") => exit_code(mutants::run(&args[1..])),
         Some("bench") => exit_code(bench::run(&args[1..])),
         Some("callgrind") => callgrind::run(),
         Some("sim") => sim::run(&args[1..]),
@@ -55,6 +58,7 @@ fn main() -> ExitCode {
                 "usage: cargo xtask tidy | proto [--check] | measure [LOG OF .ci/run] | callgrind \
                  | sim [--seeds N] [--seed S] [--show] [--until SECS] [--bug NAME] [--keep-going] \
                  | bench [--list] [--only NAME] [--programs DIR] [--rounds N] [--quick] \
+                 | mutants (CRATE... | --diff REVISION) [--sample N] [--seed N] [--minutes N] \
                  | package [--programs DIR] [--profile dist|release] [--out DIR] \
                  [--format deb|rpm|tar] \
                  | soak [--list] [--check] [--emulated] [--changed] [--force] [--lanes N] \
