@@ -1,6 +1,7 @@
 //! The checks of `tidy` for what users read: wording, links, and the facts in the reference pages.
 
 mod facts;
+mod features;
 mod links;
 mod literals;
 mod markdown;
@@ -9,6 +10,7 @@ mod wording;
 use std::path::{Path, PathBuf};
 
 use crate::tidy::files_below;
+use crate::workspace::Workspace;
 
 /// A text file, with its path relative to the workspace.
 struct File {
@@ -25,6 +27,10 @@ pub(crate) fn check(root: &Path) -> Vec<String> {
     findings.extend(facts::check(&pages, &sources));
     findings.extend(wording::check(&pages, &sources));
     findings.extend(wording::check_internal(&pages, &sources));
+    match Workspace::load() {
+        Ok(all) => findings.extend(features::check(&pages, &all, |path| root.join(path).exists())),
+        Err(error) => findings.push(format!("{error:#}")),
+    }
     findings
 }
 

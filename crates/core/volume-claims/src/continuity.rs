@@ -1,7 +1,8 @@
 //! Carries the data of a service, and its protection, from one spec to the next.
 //!
 //! A new spec can lack something although nobody has asked for its removal: the spec is an old one
-//! that a rollback restores, or its client cannot express the setting. [`keep_data`] puts that back.
+//! that a rollback restores, or its client cannot express the setting. [`keep_data`] puts that
+//! back.
 //!
 //! This is the first step of the crate `admission`. See `design/admission.md`.
 

@@ -1,8 +1,8 @@
 //! Keeps a node's copies of replicated volumes with the kernel's DRBD 8.4.
 //!
 //! [`run`] follows the leader's orders, and reports the state of each copy. It decides nothing: the
-//! rules are in `volume-replication-lifecycle`. Devices and mounts outlive the daemon, and the next one
-//! adopts them.
+//! rules are in `volume-replication-lifecycle`. Devices and mounts outlive the daemon, and the next
+//! one adopts them.
 //!
 //! | Module | Purpose |
 //! |---|---|
