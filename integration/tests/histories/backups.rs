@@ -5,6 +5,10 @@
 //! - The task has every file, unless the user has returned to an earlier moment.
 //! - After a restore or an undo, it has the files of that moment, and no later ones beside them.
 //! - Backups that `backup status` calls `ok` have every file. The oracle asks restic itself.
+//!
+//! [`timelines`] has the histories of wrong clocks, older disks and lost machines.
+
+mod timelines;
 
 use std::collections::BTreeSet;
 use std::fs;

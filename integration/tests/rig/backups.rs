@@ -4,6 +4,7 @@ mod assurance;
 mod copies;
 mod earlier_releases;
 mod previews;
+mod setbacks;
 
 use std::path::Path;
 use std::process::Command;

@@ -126,7 +126,7 @@ impl Planned {
         if self.request.found_backups.is_empty() { Ok(()) } else { self.ask_again(client).await }
     }
 
-    /// Whether the plan lacks a selected snapshot that was found, as that of a leader of 0.6.0 does.
+    /// Whether the plan lacks a selected snapshot that was found. A leader of 0.6.0 ignores it.
     fn ignores(&self, id: &str) -> bool {
         let is_selection = |backup: &VolumeBackup| backup.chosen && backup.snapshot.starts_with(id);
         let volumes = self.plan.groups.iter().flat_map(recovery::volumes);

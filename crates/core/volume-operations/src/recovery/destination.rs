@@ -264,7 +264,7 @@ impl<'a> Destinations<'a> {
 
 /// Orders destinations, the best first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(clippy::struct_excessive_bools, reason = "they are the keys of the order")]
+#[expect(clippy::struct_excessive_bools, reason = "they are the keys of the order")]
 struct Rank {
     has_warning: bool,
     changes_architecture: bool,

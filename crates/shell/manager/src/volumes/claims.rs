@@ -101,7 +101,7 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
         if request.begins_session || !request.missed_numbers.is_empty() {
             let judge = |draft: &mut _| setbacks::report(draft, node, &request, &mut SystemEntropy);
             if let Err(status) = self.control.edit(judge).await {
-                tracing::warn!(%node, error = status.message(), "cannot compare volumes with backups");
+                tracing::warn!(%node, error = status.message(), "cannot store a setback");
             }
         }
 
