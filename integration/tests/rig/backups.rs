@@ -299,8 +299,10 @@ fn a_restore_replaces_all_of_the_data_or_none_and_keeps_what_it_replaces() -> Re
     })?;
     ctl(cluster, 0, "service scale -d shop_app=1")?.ok()?;
     assert_has(ctl(cluster, 0, "volume backup shop_files")?.refused(1)?, "does not exist");
+
+    // The volume last had the data of the earlier restore, and not that of the latest backup.
     ctl(cluster, 0, "volume restore shop_files")?.ok()?;
-    assert_eq!(app(cluster, 2, read)?, "two");
+    assert_eq!(app(cluster, 2, read)?, "one");
     Ok(())
 }
 

@@ -20,6 +20,9 @@ use crate::volume::operation::{list_operations, progress};
 /// Maximum number of problems that are printed beside other output.
 const PROBLEMS_MAX: usize = 10;
 
+/// The problems of backups that their volumes report too.
+const SETBACKS: [&str; 2] = ["backwards", "unproven"];
+
 /// The timeout for reading backup health. The request needs a leader, but commands that only add
 /// warnings to their output must not hang without one.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -183,7 +186,7 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
     let shown = columns.len() - usize::from(drills.is_empty());
     table(&columns[..shown], backups.iter().map(row), args)?;
     super::drill::warn(&drills);
-    warn(&backups);
+    print_problems(backups.iter());
     Ok(())
 }
 
@@ -197,9 +200,14 @@ pub(crate) fn last_backup(all: &[BackupHealth], volume: &str, slots: &[u64]) -> 
     }
 }
 
-/// Prints the problems of backups.
+/// Prints the problems of backups beside those of volumes, which include data that has gone
+/// backwards.
 pub(crate) fn warn(all: &[BackupHealth]) {
-    let mut affected = all.iter().filter(|health| !health.problem.is_empty());
+    print_problems(all.iter().filter(|health| !SETBACKS.contains(&health.problem.as_str())));
+}
+
+fn print_problems<'a>(all: impl Iterator<Item = &'a BackupHealth>) {
+    let mut affected = all.filter(|health| !health.problem.is_empty());
     for health in affected.by_ref().take(PROBLEMS_MAX) {
         out::note_with_hints(&format!("warning: {}", health.message));
     }
