@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use integration::{Binaries, Release, loopback_dir};
+use integration::{Binaries, Release, loopback_dir, program_or_skip};
 use types::level::NEWEST;
 
 fn opens(release: Release, part: &str) -> Result<()> {
@@ -21,13 +21,22 @@ fn opens(release: Release, part: &str) -> Result<()> {
 
 /// Opens a part whose state names outside servers, which a test must not contact.
 fn opens_in_namespace(release: Release, part: &str) -> Result<()> {
-    let unshare = Command::new("unshare").args(["-rn", "ip", "link", "set", "lo", "up"]).output();
+    let unshare = Command::new("unshare").args(["-rnm", "ip", "link", "set", "lo", "up"]).output();
     let can_isolate = unshare.is_ok_and(|output| output.status.success());
     if !test_skip::require(can_isolate, "needs user namespaces and iproute2") {
         return Ok(());
     }
 
     opens(release, part)
+}
+
+/// Opens a part whose state expires, with the clock of the day on which it was stored.
+fn opens_at_its_time(release: Release, part: &str) -> Result<()> {
+    if !test_skip::require(Command::new("faketime").output().is_ok(), "needs faketime") {
+        return Ok(());
+    }
+
+    opens_in_namespace(release, part)
 }
 
 #[test]
@@ -160,6 +169,7 @@ fn a_cluster_of_0_5_0_restarts() -> Result<()> {
 }
 
 #[test]
+#[ignore = "soak: the gate opens the agents of the first and the last release"]
 fn an_agent_of_0_5_0_keeps_its_tasks_and_logs() -> Result<()> {
     opens(Release::V0_5_0, "agent")
 }
@@ -183,15 +193,72 @@ fn a_site_of_0_5_0_keeps_its_volumes_routes_and_users() -> Result<()> {
 }
 
 #[test]
+#[ignore = "soak: the gate opens the projects of the last release"]
 fn projects_of_0_5_0_keep_their_releases_middleware_and_credentials() -> Result<()> {
     opens_in_namespace(Release::V0_5_0, "app")
 }
 
 #[test]
+#[ignore = "soak: the gate opens the history of the last release"]
 fn a_manager_of_0_5_0_keeps_its_history_snapshots_and_receivers() -> Result<()> {
-    if !test_skip::require(Command::new("faketime").output().is_ok(), "needs faketime") {
+    opens_at_its_time(Release::V0_5_0, "ops")
+}
+
+#[test]
+fn a_manager_of_0_6_0_opens_before_and_after_the_level_rises() -> Result<()> {
+    opens(Release::V0_6_0, "alone")
+}
+
+#[test]
+#[ignore = "soak: compares the state of three managers; the gate opens one of them"]
+fn a_cluster_of_0_6_0_restarts() -> Result<()> {
+    opens(Release::V0_6_0, "all")
+}
+
+#[test]
+fn an_agent_of_0_6_0_keeps_its_tasks_and_logs() -> Result<()> {
+    opens(Release::V0_6_0, "agent")
+}
+
+#[test]
+#[ignore = "soak: the gate restores the backup of the site"]
+fn backups_of_0_6_0_are_restored() -> Result<()> {
+    opens(Release::V0_6_0, "backup")
+}
+
+#[test]
+#[ignore = "soak: the gate unlocks the managers of 0.2.0"]
+fn locked_managers_of_0_6_0_finish_the_rotation_of_their_root() -> Result<()> {
+    opens(Release::V0_6_0, "locked")
+}
+
+#[test]
+#[ignore = "soak: the gate opens the site of 0.3.0"]
+fn a_site_of_0_6_0_keeps_its_volumes_routes_and_users() -> Result<()> {
+    opens_in_namespace(Release::V0_6_0, "site")
+}
+
+#[test]
+fn projects_of_0_6_0_keep_their_releases_middleware_and_credentials() -> Result<()> {
+    opens_in_namespace(Release::V0_6_0, "app")
+}
+
+#[test]
+fn a_manager_of_0_6_0_keeps_its_history_snapshots_and_receivers() -> Result<()> {
+    opens_at_its_time(Release::V0_6_0, "ops")
+}
+
+#[test]
+fn a_manager_of_0_6_0_keeps_its_git_sources_variables_and_previews() -> Result<()> {
+    opens_at_its_time(Release::V0_6_0, "ship")
+}
+
+#[test]
+#[ignore = "soak: restores the state of the part `ship` with restic"]
+fn a_recovery_kit_of_0_6_0_is_restored() -> Result<()> {
+    if program_or_skip("restic")?.is_none() {
         return Ok(());
     }
 
-    opens_in_namespace(Release::V0_5_0, "ops")
+    opens_at_its_time(Release::V0_6_0, "kit")
 }

@@ -12,7 +12,7 @@ fn the_volume_backups_of_earlier_releases_are_restored() -> Result<()> {
     let programs = Binaries::built()?.dir().display().to_string();
 
     // Release 0.3.0 has added backups of volumes.
-    for release in [Release::V0_3_0, Release::V0_4_0, Release::V0_5_0] {
+    for release in [Release::V0_3_0, Release::V0_4_0, Release::V0_5_0, Release::V0_6_0] {
         let script = release.fixture().with_file_name("open.sh").display().to_string();
         let fixture = release.fixture().display().to_string();
         let open = format!("DOCKER_HOST= timeout 300 {script} {fixture} {programs} volume >&2");
