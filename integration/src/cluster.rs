@@ -6,6 +6,7 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -15,6 +16,7 @@ use tempfile::TempDir;
 use crate::binaries::Binaries;
 use crate::ctl::{Ctl, NodeRow, Output, ServiceRow, TaskRow};
 use crate::loopback::{self, Network, TaskProcess};
+use crate::problems;
 use crate::process::{self, signal};
 use crate::rig::Rig;
 use crate::waiting::wait_for;
@@ -79,6 +81,10 @@ pub struct Cluster {
     binaries: Binaries,
     testbed: Testbed,
     dir: Option<TempDir>,
+    /// Whether it ends with a check for problems, which that of a benchmark does not.
+    is_of_test: bool,
+    /// Whether a daemon has ended or was frozen.
+    has_had_outage: AtomicBool,
 }
 
 // === impl Role ===
@@ -136,6 +142,7 @@ impl Cluster {
     pub fn loopback(executor: &str) -> anyhow::Result<Self> {
         let testbed = Testbed::Loopback(Network::take()?);
         Self::new(Binaries::built()?, executor, testbed, loopback::loopback_dir())
+            .map(Self::of_test)
     }
 
     /// Creates an empty cluster on loopback with prebuilt binaries and a real disk, for a
@@ -153,7 +160,7 @@ impl Cluster {
     /// # Errors
     /// If the programs do not build.
     pub fn on_rig(rig: Rig) -> anyhow::Result<Self> {
-        Self::on_rig_with(rig, Binaries::built()?, "docker")
+        Self::on_rig_with(rig, Binaries::built()?, "docker").map(Self::of_test)
     }
 
     /// Creates an empty cluster on a rig with prebuilt binaries, for a benchmark.
@@ -177,8 +184,20 @@ impl Cluster {
         parent: PathBuf,
     ) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("swarm-").tempdir_in(parent)?;
-        let executor = executor.to_owned();
-        Ok(Self { nodes: Vec::new(), executor, binaries, testbed, dir: Some(dir) })
+        Ok(Self {
+            nodes: Vec::new(),
+            executor: executor.to_owned(),
+            binaries,
+            testbed,
+            dir: Some(dir),
+            is_of_test: problems::is_in_test(),
+            has_had_outage: AtomicBool::new(false),
+        })
+    }
+
+    fn of_test(mut self) -> Self {
+        self.is_of_test = true;
+        self
     }
 
     /// Returns the directory that holds all files of the cluster.
@@ -476,6 +495,7 @@ impl Cluster {
         let child = self.nodes[node].child.as_mut()?;
         let ended = child.try_wait().ok().flatten();
         if ended.is_some() {
+            *self.has_had_outage.get_mut() = true;
             self.nodes[node].child = None;
         }
         ended
@@ -486,6 +506,7 @@ impl Cluster {
     /// # Errors
     /// If the node was not started, or on timeout.
     pub fn ended(&mut self, node: usize, limit: Duration) -> anyhow::Result<ExitStatus> {
+        *self.has_had_outage.get_mut() = true;
         let shown = &mut self.nodes[node];
         let child = shown.child.as_mut().with_context(|| format!("{} does not run", shown.name))?;
         let what = format!("{} to end", shown.name);
@@ -567,6 +588,7 @@ impl Cluster {
     /// # Errors
     /// If the node is not running.
     pub fn freeze(&self, node: usize, frozen: bool) -> anyhow::Result<()> {
+        self.has_had_outage.store(true, Ordering::Relaxed);
         let sent = if frozen { Signal::SIGSTOP } else { Signal::SIGCONT };
         signal(self.pid(node)?, sent);
         // On a rig, the wrapper process stops together with swarmd and needs its own `SIGCONT`.
@@ -722,9 +744,20 @@ fn describe(tasks: &[TaskRow]) -> String {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        if std::thread::panicking() {
+        let mut findings = Vec::new();
+        if self.is_of_test && !std::thread::panicking() {
+            // A test may also end a daemon with a command or a signal of its own.
+            let mut nodes = 0..self.nodes.len();
+            let is_stopped =
+                |node| self.has_ended(node).is_some() || self.nodes[node].child.is_none();
+            let lacks_a_node = nodes.any(is_stopped);
+            let has_had_outage = lacks_a_node || *self.has_had_outage.get_mut();
+            findings = self.find_lasting_problems(has_had_outage);
+        }
+        if std::thread::panicking() || !findings.is_empty() {
             eprintln!("{}", self.log_tails());
         }
+
         for node in 0..self.nodes.len() {
             if let Ok(pid) = self.pid(node) {
                 signal(pid, Signal::SIGKILL);
@@ -740,5 +773,6 @@ impl Drop for Cluster {
             let kept = self.dir.take().map(TempDir::keep);
             eprintln!("kept: {}", kept.unwrap_or_default().display());
         }
+        problems::report(findings);
     }
 }

@@ -6,6 +6,7 @@
 //! - [`wait_for`] polls a condition until a deadline. Nothing here waits for a fixed time.
 //! - [`Binaries`] finds the programs; tests build them first, so that they are never stale.
 //!   [`Release`] finds those of earlier releases.
+//! - A test fails if its cluster ends with a problem that it has not named in [`expect_problems`].
 //!
 //! Dropping a cluster kills all its processes. After a failure, it prints the tail of every node's
 //! log. Set `SWARM_KEEP=1` to keep the directory of every cluster. Loopback clusters store their
@@ -22,6 +23,7 @@ mod ctl;
 mod docker;
 mod grpc;
 mod loopback;
+mod problems;
 mod process;
 mod reboots;
 mod releases;
@@ -37,6 +39,7 @@ pub use cluster::{Cluster, Node, Role};
 pub use ctl::{NodeRow, Output, ServiceRow, TaskRow};
 pub use docker::{Background, Docker, missing_keys};
 pub use loopback::{TaskProcess, loopback_dir};
+pub use problems::{Outcome, Problems, Tier, expect_problems, run_test};
 pub use process::{cpu_secs, peak_resident_bytes, resident_bytes, signal};
 pub use releases::Release;
 pub use rig::{Engine, Rig, rig_or_skip, rig_with_disks_or_skip, rig_with_or_skip};

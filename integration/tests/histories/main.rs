@@ -6,6 +6,10 @@
 //!
 //! See "Generated histories" in `design/testing.md`.
 
+// Replaces `#[test]`, so that each test ends with a check for unexpected problems.
+#[macro_use]
+extern crate test_attribute;
+
 mod backups;
 mod container;
 mod engines;

@@ -1,5 +1,9 @@
 //! Clusters of real processes on loopback: no root, no containers, the process executor.
 
+// Replaces `#[test]`, so that each test ends with a check for unexpected problems.
+#[macro_use]
+extern crate test_attribute;
+
 mod absence;
 mod acme_pause;
 mod admission;
@@ -89,6 +93,7 @@ mod stalls;
 mod static_addresses;
 mod stored_state;
 mod support;
+mod unexpected_problems;
 mod unlock_keys;
 mod unsupported;
 mod upgrade_snapshots;

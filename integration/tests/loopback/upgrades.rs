@@ -7,14 +7,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
 use integration::{Binaries, Cluster, Release, Role};
-use types::level::NEWEST;
+use tokio::net::TcpSocket;
+use types::level::{NEWEST, WEBHOOKS};
 
 use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
 use crate::managers::{
     PAYLOAD, configs, logged, make_leader, raise_level, wait_newest_level, wait_status, write,
 };
-use crate::support::{SOON, processes, sleepers};
+use crate::support::{SOON, processes, reserve_port, sleepers};
 
 const WRITES_MAX: usize = 2_000;
 const WRITE_PERIOD: Duration = Duration::from_millis(30);
@@ -48,6 +49,13 @@ fn replace(cluster: &mut Cluster, node: usize, programs: &Binaries) -> anyhow::R
     cluster.resume(node)
 }
 
+/// Stores an object whose kind 0.6.0 has renumbered. Its `receiver` is never called, because no
+/// problem lasts long enough.
+fn add_webhook(cluster: &Cluster, receiver: &TcpSocket) -> anyhow::Result<()> {
+    let address = receiver.local_addr()?;
+    ctl(cluster, &format!("alert webhook add --delay=1h chat http://{address}/"))?.ok().map(drop)
+}
+
 /// Three released managers, of which the first leads, are replaced in this order beside a released
 /// worker and a released `swarmctl` that writes.
 fn upgrade(release: Release, order: [usize; 3]) -> anyhow::Result<()> {
@@ -57,6 +65,10 @@ fn upgrade(release: Release, order: [usize; 3]) -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.install(&old);
     cluster.form(3, 1)?;
+    let receiver = reserve_port()?;
+    if release.level >= WEBHOOKS {
+        add_webhook(&cluster, &receiver)?;
+    }
     cluster.install(&new);
     cluster.join(0, Role::Worker, &[])?;
     sleepers(&cluster, 0, "web", 5)?;
@@ -91,7 +103,8 @@ fn upgrade(release: Release, order: [usize; 3]) -> anyhow::Result<()> {
     })?;
     sleepers(&cluster, 1, "after", 5)?;
     ensure!(processes(&cluster, "after").iter().any(|task| task.node == "n4"));
-    (0..3).try_for_each(|via| wait_status(&cluster, via, "as the leader's").map(drop))
+    (0..3).try_for_each(|via| wait_status(&cluster, via, "as the leader's").map(drop))?;
+    cluster.check_health(0)
 }
 
 #[test]
@@ -140,6 +153,7 @@ fn managers_of_0_4_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result
 }
 
 #[test]
+#[ignore = "soak: the gate replaces older and newer managers in this order"]
 fn managers_of_0_5_0_are_replaced_one_at_a_time_leader_last() -> anyhow::Result<()> {
     upgrade(Release::V0_5_0, LEADER_LAST)
 }
@@ -148,6 +162,52 @@ fn managers_of_0_5_0_are_replaced_one_at_a_time_leader_last() -> anyhow::Result<
 #[ignore = "soak: the gate tries one order for each release"]
 fn managers_of_0_5_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result<()> {
     upgrade(Release::V0_5_0, LEADER_FIRST)
+}
+
+#[test]
+fn managers_of_0_6_0_are_replaced_one_at_a_time_leader_last() -> anyhow::Result<()> {
+    upgrade(Release::V0_6_0, LEADER_LAST)
+}
+
+#[test]
+#[ignore = "soak: the gate tries one order for each release"]
+fn managers_of_0_6_0_are_replaced_one_at_a_time_leader_first() -> anyhow::Result<()> {
+    upgrade(Release::V0_6_0, LEADER_FIRST)
+}
+
+/// A manager of `release` and one of this build lead a cluster at level 5 in turn.
+fn digests_agree_at_level_5(release: Release) -> anyhow::Result<()> {
+    let (Some(first), Some(old)) = (Release::V0_5_0.programs()?, release.programs()?) else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.install(&first);
+    cluster.form(1, 0)?;
+    ctl(&cluster, "cluster update --feature-level=hold")?.ok()?;
+    replace(&mut cluster, 0, &old)?;
+    let receiver = reserve_port()?;
+    add_webhook(&cluster, &receiver)?;
+
+    cluster.install(&Binaries::built()?);
+    let upgraded = cluster.join(0, Role::Manager, &[])?;
+    cluster.wait_voters(0, 2)?;
+    make_leader(&cluster, upgraded)?;
+    write(&cluster, upgraded, "from-the-new-leader")?;
+    // A second write commits only after the follower has learned that the first one did.
+    write(&cluster, upgraded, "later")?;
+
+    (0..2).try_for_each(|via| wait_status(&cluster, via, "as the leader's").map(drop))?;
+    cluster.check_health(upgraded)
+}
+
+#[test]
+fn a_manager_of_0_5_0_gets_the_digests_that_it_expects() -> anyhow::Result<()> {
+    digests_agree_at_level_5(Release::V0_5_0)
+}
+
+#[test]
+fn a_manager_of_0_6_0_gets_the_digests_that_it_expects_at_a_held_level() -> anyhow::Result<()> {
+    digests_agree_at_level_5(Release::V0_6_0)
 }
 
 /// Begins and ends with the feature level held at `level`.
@@ -195,7 +255,8 @@ fn downgrade_works_before_the_rise(
     (0..4).try_for_each(|n| write(cluster, 0, &format!("new{n}")))?;
     replace(cluster, 0, old)?;
     ensure!(configs(cluster, 0)?.len() == 4);
-    replace(cluster, 0, new)
+    replace(cluster, 0, new)?;
+    cluster.check_health(0)
 }
 
 fn downgrade_is_refused_after_the_rise(
@@ -271,8 +332,14 @@ fn a_downgrade_to_0_4_0_works_until_the_level_rises() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: the gate downgrades to older and newer releases"]
 fn a_downgrade_to_0_5_0_works_until_the_level_rises() -> anyhow::Result<()> {
     downgrade(Release::V0_5_0)
+}
+
+#[test]
+fn a_downgrade_to_0_6_0_works_until_the_level_rises() -> anyhow::Result<()> {
+    downgrade(Release::V0_6_0)
 }
 
 #[test]

@@ -1,6 +1,10 @@
 //! Clusters on hosts with their own Docker Engines. The tests are skipped if the machine cannot
 //! create such hosts; see `integration/rig/hosts.sh`.
 
+// Replaces `#[test]`, so that each test ends with a check for unexpected problems.
+#[macro_use]
+extern crate test_attribute;
+
 mod absences;
 mod addresses;
 mod applications;
