@@ -31,7 +31,7 @@ pub(super) fn pattern(name: &str) -> String {
     pattern + "$"
 }
 
-/// Returns a diff that changes just the lines of these mutants, whose names begin with `FILE:LINE:`.
+/// Returns a diff that changes just the lines of these mutants. A name begins with `FILE:LINE:`.
 pub(super) fn diff(
     mutants: &[&str],
     read: impl Fn(&str) -> io::Result<String>,
