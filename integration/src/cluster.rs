@@ -395,6 +395,7 @@ impl Cluster {
 
     /// Returns a command that runs `swarmd` with a node's flags.
     pub fn command(&self, node: usize, verb: &[&str]) -> Command {
+        problems::expect_after(verb);
         let mut command = match &self.testbed {
             Testbed::Loopback(_) => match self.nodes[node].open_files {
                 Some((soft, hard)) => {

@@ -33,8 +33,9 @@ const ANSWER_SECS_MAX: &str = "5";
 const WATCH_VARIABLE: &str = "SWARM_WATCH_PROBLEMS";
 
 /// These depend on the disks, the clock and the load of the machine that runs the tests.
-const OF_THE_TEST_MACHINE: [&str; 6] = [
+const OF_THE_TEST_MACHINE: [&str; 7] = [
     "node-disk-full",
+    "logs-not-kept",
     "mount-full",
     "node-impaired",
     "disk-stalled",
@@ -56,7 +57,7 @@ pub enum Problems {
     Routes,
     /// A Git source has not deployed its newest commit.
     Git,
-    /// Tokens expire, a stack exceeds its grants, or a receiver of alerts fails.
+    /// Tokens expire, a stack exceeds its grants, or the port for users or a webhook fails.
     Access,
     /// Nodes need a reboot, or wait for one.
     Reboots,
@@ -67,9 +68,15 @@ pub enum Problems {
 }
 
 impl Problems {
-    /// What follows from the applications and settings that a test gives its cluster.
-    const OF_APPLICATIONS: [Self; 6] =
-        [Self::Tasks, Self::Data, Self::Routes, Self::Git, Self::Access, Self::Reboots];
+    const ALL_GROUPS: [Self; 7] = [
+        Self::Tasks,
+        Self::Data,
+        Self::Routes,
+        Self::Git,
+        Self::Access,
+        Self::Reboots,
+        Self::Nodes,
+    ];
 
     /// What follows from the loss of a node.
     const OF_OUTAGES: [Self; 4] = [Self::Nodes, Self::Tasks, Self::Data, Self::Routes];
@@ -83,7 +90,7 @@ impl Problems {
             ("volume" | "backup" | "drill", _) => Self::Data,
             ("route" | "proxy" | "floating" | "dns", _) => Self::Routes,
             ("git", _) => Self::Git,
-            ("token" | "access" | "webhook", _) => Self::Access,
+            ("token" | "access" | "user" | "webhook", _) => Self::Access,
             ("reboot", _) | (_, "node-reboot-required" | "node-automatic-reboot") => Self::Reboots,
             ("node" | "encryption", _) | (_, "no-quorum" | "manager-unreachable") => Self::Nodes,
             _ => return None,
@@ -103,7 +110,8 @@ impl Problems {
 pub enum Tier {
     /// With every change.
     Gate,
-    /// Only on request. Such a test may leave the problems of its applications open.
+    /// Only on request. Such a test injects faults that the harness does not see, and so may leave
+    /// the problems of any group open.
     Soak,
 }
 
@@ -205,7 +213,7 @@ impl Cluster {
         let Ok(binaries) = Binaries::built() else {
             return Vec::new();
         };
-        let (swarmctl, expected) = (binaries.swarmctl(), self.expected_problems(has_had_outage));
+        let (swarmctl, expected) = (binaries.swarmctl(), expected_problems(has_had_outage));
         let look = || self.unexpected_problems(&swarmctl, &expected);
 
         let mut lasting = look();
@@ -227,20 +235,6 @@ impl Cluster {
         lasting.into_values().collect()
     }
 
-    fn expected_problems(&self, has_had_outage: bool) -> Vec<Problems> {
-        let (tier, mut expected) = TEST.with_borrow(|test| (test.tier, test.expected.clone()));
-        let is_soak = tier == Some(Tier::Soak);
-        if is_soak {
-            expected.extend(Problems::OF_APPLICATIONS);
-        }
-
-        // The soak also cuts links and stops engines with commands that the harness does not see.
-        if has_had_outage || (is_soak && self.rig().is_ok()) {
-            expected.extend(Problems::OF_OUTAGES);
-        }
-        expected
-    }
-
     /// Asks all nodes at once. Each manager knows its own faults first.
     fn unexpected_problems(&self, swarmctl: &Path, expected: &[Problems]) -> Open {
         let sockets = self.nodes().iter().map(|node| &node.socket).filter(|path| path.exists());
@@ -258,6 +252,24 @@ impl Cluster {
             open.extend(parse_unexpected(&String::from_utf8_lossy(&answer.stdout), expected));
         }
         open
+    }
+}
+
+fn expected_problems(has_had_outage: bool) -> Vec<Problems> {
+    let (tier, mut expected) = TEST.with_borrow(|test| (test.tier, test.expected.clone()));
+    if tier == Some(Tier::Soak) {
+        expected.extend(Problems::ALL_GROUPS);
+    } else if has_had_outage {
+        expected.extend(Problems::OF_OUTAGES);
+    }
+    expected
+}
+
+/// Expects what follows from a subcommand of `swarmd`. Former managers that return after a recovery
+/// are reported for a while, even once they have joined again.
+pub(crate) fn expect_after(verb: &[&str]) {
+    if verb.contains(&"--force-new-cluster") || verb.first() == Some(&"restore") {
+        expect_problems(&[Problems::Kind("second-cluster")]);
     }
 }
 

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use integration::Cluster;
+use integration::{Cluster, Problems, expect_problems};
 use serde_json::json;
 use types::entropy::{Entropy, SeededEntropy};
 use types::{NodeId, ServiceId, Task, TaskState};
@@ -82,6 +82,7 @@ struct Run {
 
 impl Run {
     fn start(form: Form) -> Result<Self> {
+        expect_problems(&[Problems::Tasks, Problems::Data]);
         let mut cluster = Cluster::loopback("sim")?;
         cluster.form(1, MEMBERS)?;
         cluster.ctl_ok(MANAGER, &["cluster", "update", "--dispatcher-heartbeat=1m"])?;

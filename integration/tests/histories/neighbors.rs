@@ -11,7 +11,7 @@ mod source;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
-use integration::{Cluster, Output, Rig, program_or_skip};
+use integration::{Cluster, Output, Problems, Rig, expect_problems, program_or_skip};
 
 use self::checkout::{Checkout, TAKEN_PORT};
 use self::inventory::Inventory;
@@ -100,6 +100,7 @@ impl Team {
     }
 
     fn start(mut cluster: Cluster) -> Result<Self> {
+        expect_problems(&[Problems::Tasks, Problems::Data]);
         cluster.form(1, 0)?;
         // On an overloaded machine, the only node must not count as down.
         cluster.ctl_ok(MANAGER, &["cluster", "update", "--dispatcher-heartbeat=1m"])?;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use integration::{Binaries, Cluster, Rig, wait_for};
+use integration::{Binaries, Cluster, Problems, Rig, expect_problems, wait_for};
 use types::NodeId;
 
 use crate::container::Container;
@@ -41,6 +41,8 @@ struct Runner {
 
 /// Plays a history. A release or a task that takes longer than `patience` ends it with a finding.
 pub(crate) fn play(history: &History, programs: &Binaries, patience: Duration) -> Result<Report> {
+    // A history may end with a failed deploy, or with data that a deploy has left behind.
+    expect_problems(&[Problems::Tasks, Problems::Data, Problems::Routes]);
     let cluster = if history.0.iter().any(|step| matches!(step.action, Action::UseEngines)) {
         Cluster::on_rig(Rig::up(crate::engines::HOSTS)?)?
     } else {

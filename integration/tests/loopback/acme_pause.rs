@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use integration::Cluster;
+use integration::{Cluster, Problems, expect_problems};
 
 use crate::advice::ingress::PORTS;
 use crate::alerts::{ChildGuard, GENERATE_KEYS};
@@ -79,6 +79,7 @@ fn order_from_ca(link: &str) -> Result<(Cluster, ChildGuard)> {
 
 #[test]
 fn the_link_that_lifts_a_pause_is_shown_whole() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     let link = format!("https://ca.example/unpause?jwt={}end", "x".repeat(500));
     let (cluster, _ca) = order_from_ca(&link)?;
     cluster.wait("the pause", Duration::from_secs(90), |cluster| {

@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use integration::Cluster;
+use integration::{Cluster, Problems, expect_problems};
 use serde_json::Value;
 
 use crate::commands::{assert_has, ctl};
@@ -131,6 +131,7 @@ fn https_receiver(keys: &Path) -> Result<(ChildGuard, String, mpsc::Receiver<Str
 
 #[test]
 fn a_webhook_posts_over_https_only_to_a_receiver_that_the_machine_trusts() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let mut cluster = Cluster::loopback("sim")?;
     let (_trusted, port, requests) = https_receiver(&cluster.dir().join("trusted"))?;
     let (_unknown, other_port, leaked) = https_receiver(&cluster.dir().join("unknown"))?;

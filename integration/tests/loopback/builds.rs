@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::Result;
+use integration::{Problems, expect_problems};
 
 use crate::images::archive;
 use crate::users::Site;
@@ -54,6 +55,7 @@ fn build_push_does_not_push_a_tag_that_the_new_image_did_not_get() -> Result<()>
 
 #[test]
 fn a_push_from_a_file_warns_if_another_stack_names_the_image() -> Result<()> {
+    expect_problems(&[Problems::Access]);
     let site = site_with_project()?;
     name_the_image_in_another_stack(&site)?;
     let push = "root image push --file image.tar";

@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use anyhow::{Context, Result};
-use integration::{Cluster, Output, Role};
+use integration::{Cluster, Output, Problems, Role, expect_problems};
 use tokio::net::TcpSocket;
 
 use crate::advice::advice;
@@ -109,6 +109,7 @@ fn the_pipeline_of_the_manual_deploys_a_stack_that_an_admin_has_deployed() -> Re
 
 #[test]
 fn the_port_follows_the_setting_and_a_port_in_use_is_a_problem() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     let mut office = Office::new(SHOP)?;
     let address = office.address;
     ctl(&office.cluster, "cluster update --user-port off")?.ok()?;
@@ -153,6 +154,7 @@ fn the_port_follows_the_setting_and_a_port_in_use_is_a_problem() -> Result<()> {
 
 #[test]
 fn a_stack_that_is_not_adopted_comes_with_the_command_that_hands_it_over() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     let mut office = Office::new(SHOP)?;
     office.open()?.ok()?;
     let line = "user add ci --role deployer --stack shop --no-adopt --token";
@@ -167,6 +169,7 @@ fn a_stack_that_is_not_adopted_comes_with_the_command_that_hands_it_over() -> Re
 
 #[test]
 fn a_stack_with_a_privileged_service_is_not_handed_over() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     let proxy = "services:\n  proxy: {image: a, cap_add: [NET_ADMIN], volumes: ['data:/data'], \
                  deploy: {update_config: {monitor: 1ms}}}";
     let office = Office::new(&SHOP.replace("services:", proxy))?;
@@ -179,6 +182,7 @@ fn a_stack_with_a_privileged_service_is_not_handed_over() -> Result<()> {
 
 #[test]
 fn a_shared_host_and_the_catch_all_host_are_not_granted() -> Result<()> {
+    expect_problems(&[Problems::Routes, Problems::Tasks]);
     let office = Office::new(&SHOP.replace("x-routes: [", "x-routes: ['host=*,port=80', "))?;
     let other = "service create -d --name admin --route www.example.com/admin:80 a";
     ctl(&office.cluster, other)?.ok()?;

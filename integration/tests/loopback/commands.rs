@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Result, ensure};
-use integration::{Cluster, Output};
+use integration::{Cluster, Output, Problems, expect_problems};
 
 use crate::advice::advice;
 use crate::support::SOON;
@@ -93,6 +93,7 @@ fn waits_end_and_their_advice_can_be_followed() -> Result<()> {
 
 #[test]
 fn a_crash_loop_ends_the_wait_and_its_output_is_in_order_of_time() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
     let line = "service create --name=loop --restart-delay=100ms a date +%s%N";

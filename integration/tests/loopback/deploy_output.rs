@@ -5,7 +5,7 @@ use std::io::Read;
 use std::process::Stdio;
 
 use anyhow::Result;
-use integration::{Cluster, Output};
+use integration::{Cluster, Output, Problems, expect_problems};
 use nix::pty::{Winsize, openpty};
 
 use crate::advice::advice;
@@ -81,6 +81,7 @@ fn settled(written: &str) -> &str {
 
 #[test]
 fn a_log_has_short_lines_and_ends_with_the_urls_the_warnings_and_the_release() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     let shop = Shop::new()?;
     let first = shop.piped("sleep 2", WORKS)?;
     let log = first.err.clone();
@@ -112,6 +113,7 @@ fn a_log_has_short_lines_and_ends_with_the_urls_the_warnings_and_the_release() -
 
 #[test]
 fn a_failed_migration_shows_its_last_lines_and_what_was_not_deployed() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     let mut shop = Shop::new()?;
     shop.piped("true", WORKS)?.ok()?;
     let log = shop.piped(FAILS, "exec sleep 601")?.refused(1)?;
@@ -131,6 +133,7 @@ fn a_failed_migration_shows_its_last_lines_and_what_was_not_deployed() -> Result
 
 #[test]
 fn a_terminal_gets_one_line_for_each_service_and_no_escape_sequence_of_a_task() -> Result<()> {
+    expect_problems(&[Problems::Routes, Problems::Tasks]);
     let shop = Shop::new()?;
     let (code, written) = shop.on_terminal(100, "sleep 1", WORKS)?;
     assert_eq!(code, 0, "{written}");

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use integration::Cluster;
+use integration::{Cluster, Problems, expect_problems};
 
 use crate::advice::advice;
 use crate::advice::ingress::{PORTS, sh};
@@ -190,11 +190,13 @@ fn routed_hosts_get_records(provider: &str) -> Result<()> {
 
 #[test]
 fn routed_hosts_get_records_at_cloudflare() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     routed_hosts_get_records("cloudflare")
 }
 
 #[test]
 fn routed_hosts_get_records_at_hetzner() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     routed_hosts_get_records("hetzner")
 }
 
@@ -222,6 +224,7 @@ fn a_zone_that_cannot_be_written_is_refused() -> Result<()> {
 
 #[test]
 fn a_record_hides_no_wildcard_and_none_is_written_below_a_delegation() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     for (provider, dot) in [("cloudflare", ""), ("hetzner", ".")] {
         let site = Site::new(provider)?;
         let zone = format!("{KEPT}dev.example.org NS 3600 ns.example.net.\n");
@@ -243,6 +246,7 @@ fn a_record_hides_no_wildcard_and_none_is_written_below_a_delegation() -> Result
 
 #[test]
 fn cloudflare_finds_an_internationalized_zone() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     let mut site = Site::new("cloudflare")?;
     site.add = site.add.replace("example.org", "xn--bcher-kva.example");
     site.serve(&["shop.xn--bcher-kva.example"])?;

@@ -5,7 +5,7 @@ use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 
 use anyhow::Result;
-use integration::{Cluster, Docker, wait_for};
+use integration::{Cluster, Docker, Problems, expect_problems, wait_for};
 use serde_json::{Value, json};
 
 use crate::support::SOON;
@@ -74,6 +74,7 @@ fn a_spec_is_shown_so_that_every_client_can_send_it_back() -> Result<()> {
 #[test]
 fn a_spec_that_is_sent_again_keeps_the_order_of_its_routes_and_its_autoscaled_replicas()
 -> Result<()> {
+    expect_problems(&[Problems::Routes, Problems::Tasks]);
     let (_cluster, api) = formed()?;
     let labels = json!({
         "swarm.route.web": "a.test:80",

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 
 use anyhow::{Context, Result, ensure};
 use fake_engine::{FakeEngine, Model};
-use integration::{Cluster, Docker};
+use integration::{Cluster, Docker, Problems, expect_problems};
 use serde_json::{Value, json};
 
 use crate::support::SOON;
@@ -22,6 +22,8 @@ struct Node {
 
 impl Node {
     fn start() -> Result<Self> {
+        // The fake engine cannot carry networks.
+        expect_problems(&[Problems::Kind("node-network")]);
         let (engine, mut cluster) = (FakeEngine::start()?, Cluster::loopback("docker")?);
         let socket = Docker(cluster.dir().join("view"));
         let api = format!("--api={},cluster", socket.0.display());

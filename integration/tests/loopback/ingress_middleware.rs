@@ -1,7 +1,9 @@
 //! Protected routes and Traefik's labels, with real clients in front of host processes.
 
 use anyhow::{Result, ensure};
-use integration::{Binaries, Cluster, Docker, Release, Role, program_or_skip};
+use integration::{
+    Binaries, Cluster, Docker, Problems, Release, Role, expect_problems, program_or_skip,
+};
 
 use crate::advice::ingress::sh;
 use crate::commands::{assert_has, ctl};
@@ -220,6 +222,7 @@ fn an_entry_node_of_0_3_0_never_serves_a_protected_host() -> Result<()> {
 
 #[test]
 fn docker_stack_deploy_serves_no_router_whose_traefik_service_is_unknown() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     if !Docker::is_installed()? {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration::{Cluster, Docker, program_or_skip};
+use integration::{Cluster, Docker, Problems, expect_problems, program_or_skip};
 
 use crate::advice::advice;
 use crate::advice::ingress::{PORTS, sh};
@@ -102,6 +102,7 @@ fn the_logs_of_a_project_outlive_its_tasks_and_its_services() -> Result<()> {
 #[test]
 #[ignore = "soak: kills daemons, and waits for their return"]
 fn lines_arrive_once_through_kills_and_are_read_without_their_node_or_a_quorum() -> Result<()> {
+    expect_problems(&[Problems::Kind("logs-damaged")]);
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(2, 1)?;
     shows(&cluster, 0, "cluster logs", "n2")?;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use integration::{Cluster, Role};
+use integration::{Cluster, Problems, Role, expect_problems};
 
 use crate::advice::{advice, join_again};
 use crate::support::{SOON, processes, sleepers};
@@ -94,6 +94,7 @@ fn a_node_whose_port_is_taken_is_refused_before_it_is_in_the_cluster() -> anyhow
 
 #[test]
 fn a_new_manager_is_ready_only_when_it_votes() -> anyhow::Result<()> {
+    expect_problems(&[Problems::Nodes]);
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     for voters in 2..=5 {
@@ -109,6 +110,7 @@ fn a_new_manager_is_ready_only_when_it_votes() -> anyhow::Result<()> {
 
 #[test]
 fn a_manager_that_the_others_cannot_reach_says_so_while_it_waits() -> anyhow::Result<()> {
+    expect_problems(&[Problems::Nodes]);
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let (token, seed) = (cluster.token(0, Role::Manager)?, cluster.node(0).endpoint());

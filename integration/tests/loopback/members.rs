@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration::{Cluster, TaskRow};
+use integration::{Cluster, Problems, TaskRow, expect_problems};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -18,6 +18,7 @@ fn wait_for_two(cluster: &Cluster) -> Result<Vec<TaskRow>> {
 
 #[test]
 fn only_ignore_members_stops_a_second_member() -> Result<()> {
+    expect_problems(&[Problems::Data, Problems::Tasks]);
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 2)?;
     let swarmctl = |line: &str| cluster.ctl(0, &line.split(' ').collect::<Vec<_>>());

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use image_archive::Hasher;
-use integration::Cluster;
+use integration::{Cluster, Problems, expect_problems};
 use serde_json::{Value, json};
 
 use crate::commands::{assert_has, ctl};
@@ -57,6 +57,7 @@ fn stored(cluster: &Cluster) -> Result<String> {
 
 #[test]
 fn a_push_takes_the_platform_of_the_nodes_and_warns_if_there_is_none() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let cluster = cluster()?;
     let push = |words: &str| ctl(&cluster, &format!("image push --file {words}"));
     for (is_saved, name) in [(true, ""), (true, "web"), (false, "")] {

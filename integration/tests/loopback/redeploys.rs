@@ -1,7 +1,7 @@
 //! Second deploys that Docker Compose accepts, and first ones that would do harm.
 
 use anyhow::Result;
-use integration::{Cluster, Output, Release, Role};
+use integration::{Cluster, Output, Problems, Release, Role, expect_problems};
 
 use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
@@ -151,6 +151,7 @@ fn flags_that_only_docker_compose_has_name_their_alternative() -> Result<()> {
 
 #[test]
 fn a_failed_health_check_comes_with_the_way_to_turn_it_off() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let web = "  web: {Q, restart: 'no', labels: [sim.fail-start=its health check failed]}";
     let failure = up(&manager()?, "shop", web, "")?.refused(1)?;
     assert_has(failure, "`healthcheck: {disable: true}`");

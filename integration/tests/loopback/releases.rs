@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use anyhow::Result;
-use integration::{Binaries, Cluster, Output, Release};
+use integration::{Binaries, Cluster, Output, Problems, Release, expect_problems};
 
 use crate::commands::assert_has;
 use crate::support::SOON;
@@ -89,6 +89,7 @@ impl Shop {
 
 #[test]
 fn the_runs_of_a_scheduled_job_affect_no_deploy_start_or_prediction() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     for (run, state) in [("sim.run-ms=1, sim.exit-code=3", "Failed"), ("", "Running")] {
         let shop = Shop::new(1)?;
         let file = |web: &str, report: &str| {
@@ -218,6 +219,7 @@ secrets: {key: {content: first}}";
 
 #[test]
 fn replicas_without_a_policy_are_replaced_together_and_survive_a_bad_version() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let shop = Shop::new(1)?;
     let file = |labels: &str| {
         format!(
@@ -306,6 +308,7 @@ fn a_rename_with_data_is_refused_unless_it_removes_the_orphan() -> Result<()> {
 
 #[test]
 fn a_rename_has_one_writer_under_a_leader_of_0_4_0() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let Some(old) = Release::V0_4_0.programs()? else {
         return Ok(());
     };
@@ -346,6 +349,7 @@ fn similar_services_from_other_files_share_a_volume() -> Result<()> {
 
 #[test]
 fn starting_a_project_does_not_run_a_migration_that_a_rollback_has_stopped() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let shop = Shop::new(1)?;
     let runs = || anyhow::Ok(shop.run(0, "service ps -q shop_migrate")?.ok()?.lines().count());
     shop.up(&project("1", 1), "")?.ok()?;

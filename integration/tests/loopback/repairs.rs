@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration::Cluster;
+use integration::{Cluster, Problems, expect_problems};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
 fn an_unhealthy_task_fails_when_it_is_replaced_and_stays_when_it_is_not() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let create = "service create -d --name web --label sim.healthy-ms=0 \

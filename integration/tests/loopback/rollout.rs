@@ -1,7 +1,7 @@
 //! How the CLI reports updates and jobs that cannot finish.
 
 use anyhow::{Result, ensure};
-use integration::{Cluster, Output};
+use integration::{Cluster, Output, Problems, expect_problems};
 
 fn cluster() -> Result<Cluster> {
     let mut cluster = Cluster::loopback("sim")?;
@@ -15,6 +15,7 @@ fn run(cluster: &Cluster, line: &str) -> Result<Output> {
 
 #[test]
 fn a_run_that_passes_its_deadline_fails_the_command_that_waits_for_it() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let cluster = cluster()?;
     let fails = |line: &str| {
         let stderr = run(&cluster, &format!("{line} -q --timeout=60s"))?.refused(1)?;

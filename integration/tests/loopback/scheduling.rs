@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use integration::{Cluster, Role, TaskRow};
+use integration::{Cluster, Problems, Role, TaskRow, expect_problems};
 
 use crate::support::{SOON, count_on, ids, processes, sleepers, wait_processes_match};
 
@@ -172,6 +172,7 @@ fn jobs_run_their_completions_and_schedules_when_they_are_due() -> anyhow::Resul
 
 #[test]
 fn affinities_choose_nodes_and_explain_says_why_none_fits() -> anyhow::Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 2)?;
     create(&cluster, "db", &["--replicas=1"])?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use integration::Cluster;
+use integration::{Cluster, Problems, expect_problems};
 
 use crate::support::{SOON, ids, processes, sleepers, wait_processes_match};
 
@@ -97,6 +97,7 @@ fn logs_of_all_tasks_come_with_their_names() -> anyhow::Result<()> {
 
 #[test]
 fn an_unschedulable_task_has_a_reason_and_the_command_exits_with_3() -> anyhow::Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
     let line = [
@@ -124,6 +125,7 @@ fn an_unschedulable_task_has_a_reason_and_the_command_exits_with_3() -> anyhow::
 
 #[test]
 fn a_crashing_task_honors_the_restart_delay() -> anyhow::Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;
     let starts = cluster.dir().join("starts");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use integration::{Binaries, Cluster, Release};
+use integration::{Binaries, Cluster, Problems, Release, expect_problems};
 
 use crate::advice::advice;
 use crate::advice::ingress::sh;
@@ -14,6 +14,7 @@ use crate::users::Site;
 
 #[test]
 fn a_login_service_is_granted_and_the_stack_is_taken_back() -> Result<()> {
+    expect_problems(&[Problems::Routes, Problems::Tasks]);
     let site = Site::new()?;
     site.ok("root user token ci > ci.token; root stack grant shop --host a.internal")?;
     let create = "as ci service create -d --no-resolve-image --name shop_web \
@@ -155,6 +156,7 @@ fn a_short_name_means_the_service_of_the_file_that_is_not_deployed_yet() -> Resu
 
 #[test]
 fn a_viewer_reads_no_key_of_a_rule() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     let site = Site::new()?;
     site.ok("root user token eye > eye.token")?;
     let route = r#"a.internal:80,match="Header(`X-Key`, `sesame`)""#;

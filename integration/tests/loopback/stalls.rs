@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
-use integration::{Cluster, Role};
+use integration::{Cluster, Problems, Role, expect_problems};
 
 use crate::disks::{DISK_MIB, Disk, run};
 use crate::managers::{PAYLOAD, configs, logged, make_leader, wait_status, write};
@@ -76,6 +76,7 @@ fn a_leader_reports_a_stalled_disk_and_steps_down_if_possible() -> anyhow::Resul
 
 #[test]
 fn the_leader_reports_the_full_disk_of_a_follower() -> anyhow::Result<()> {
+    expect_problems(&[Problems::Kind("disk-full")]);
     let mut cluster = Cluster::loopback("sim")?;
     let Some(disk) = Disk::mount(&cluster.dir().join("n2"), DISK_MIB)? else {
         return Ok(());

@@ -1,7 +1,7 @@
 //! What 0.3.0 accepted and must no longer, and the other way round.
 
 use anyhow::Result;
-use integration::{Binaries, Cluster, Release};
+use integration::{Binaries, Cluster, Problems, Release, expect_problems};
 
 use crate::commands::{assert_has, ctl};
 use crate::support::SOON;
@@ -54,6 +54,7 @@ fn a_stored_secret_with_a_driver_keeps_working_and_is_a_problem() -> Result<()> 
 
 #[test]
 fn a_service_keeps_both_reservations_of_one_kind() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let file = cluster.dir().join("stack.yml");

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use integration::{Cluster, Output};
+use integration::{Cluster, Output, Problems, expect_problems};
 
 use crate::advice::advice;
 use crate::commands::assert_has;
@@ -242,6 +242,7 @@ fn an_upgrade_after_down_of_its_service_can_be_undone() -> Result<()> {
 
 #[test]
 fn a_required_snapshot_that_fails_keeps_the_new_image_off_the_data() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let shop = Shop::new(1)?;
     fs::create_dir_all(shop.home(0, "shop_data").join("_data").join("d/".repeat(300)))?;
     shop.write_file("db:2", "app:1", "")?;

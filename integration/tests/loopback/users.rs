@@ -1,7 +1,7 @@
 //! Users reach a follower over TLS, with `swarmctl` and with `docker`, and get only their role.
 
 use anyhow::Result;
-use integration::{Cluster, Docker, Output, Role};
+use integration::{Cluster, Docker, Output, Problems, Role, expect_problems};
 
 use crate::advice::advice;
 use crate::images::archive;
@@ -130,6 +130,7 @@ fn a_deployer_runs_a_project_with_a_token_until_they_are_removed() -> Result<()>
 
 #[test]
 fn only_admins_see_whose_token_expires() -> Result<()> {
+    expect_problems(&[Problems::Access]);
     let site = Site::new()?;
     site.ok("for user in ci eye boss; do root user token $user > $user.token; done
         root user token --expires=13d boss")?;
@@ -220,6 +221,7 @@ fn a_node_that_runs_host_processes_gets_no_session_where_deployers_have_deployed
 
 #[test]
 fn a_deployer_replaces_an_admins_image_only_after_the_stack_has_adopted_it() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let mut site = Site::new()?;
     let first = archive(&site.cluster, &[b"first"])?;
     site.ok(&format!(
@@ -263,6 +265,7 @@ fn a_deployer_cannot_replace_the_image_or_config_of_a_privileged_service() -> Re
 
 #[test]
 fn a_deployment_does_not_give_privileges_to_the_image_that_a_deployer_chose() -> Result<()> {
+    expect_problems(&[Problems::Data]);
     let site = Site::new()?;
     site.ok("root user token ci > ci.token
         echo 'services: {agent: {image: busybox, volumes: [\"/srv:/host\"]}}' > agent.yaml")?;

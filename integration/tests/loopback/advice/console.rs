@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use integration::Cluster;
+use integration::{Cluster, Problems, expect_problems};
 
 use super::{Advice, advice, commands_in, words};
 use crate::commands::{assert_has, ctl};
@@ -77,6 +77,7 @@ fn the_commands_of_the_rollback_forms_work() -> Result<()> {
 
 #[test]
 fn the_hint_of_a_problem_shows_its_cause() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let line = "service create -d --name=web --constraint=node.labels.missing==1 busybox";

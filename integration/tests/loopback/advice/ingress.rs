@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration::{Cluster, program_or_skip};
+use integration::{Cluster, Problems, expect_problems, program_or_skip};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::advice;
@@ -38,6 +38,7 @@ pub(super) fn expect(cluster: &Cluster, ca: &str, url: &str, expected: &str) -> 
 
 #[test]
 fn routes_are_served_once_the_ingress_is_enabled_and_their_tasks_are_ready() -> Result<()> {
+    expect_problems(&[Problems::Routes]);
     if program_or_skip("busybox")?.is_none() {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, Result, ensure};
-use integration::Cluster;
+use integration::{Cluster, Problems, expect_problems};
 use nix::sys::signal::Signal;
 
 use super::advice;
@@ -35,6 +35,7 @@ fn create_pending(cluster: &Cluster, name: &str, flags: &str, part: &str) -> Res
 
 #[test]
 fn hints_for_a_pending_task_make_it_run() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let cluster = &mut single_node("sim")?;
     let cases: [(&str, &str, &[&str]); 6] = [
         ("--constraint=node.labels.a==b", "--constraint-rm", &[]),
@@ -74,6 +75,7 @@ fn hints_for_a_pending_task_make_it_run() -> Result<()> {
 
 #[test]
 fn hints_of_failed_service_commands_work() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let cluster = &mut single_node("process")?;
     let create = "service create --name=idle --timeout=1s --constraint=node.role==worker a true";
     let stderr = ctl(cluster, create)?.refused(3)?;
@@ -218,6 +220,7 @@ fn commands_for_services_work_as_they_are_written() -> Result<()> {
 
 #[test]
 fn slots_and_overcommit_are_explained_and_lowering_them_evicts_nothing() -> Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let cluster = &mut single_node("sim")?;
     let host = cluster.row(0, 0)?.hostname;
     let set_slots = |count: &str| format!("node update --label-add containerslots={count} {host}");
