@@ -22,6 +22,7 @@ use monitoring::webhook;
 use monitoring::webhook::{DeliveryError, Failures};
 use raft_store::clock;
 use raft_store::entropy::SystemEntropy;
+use raft_store::health;
 use raft_store::offload::blocking_if_large;
 use raft_store::quorum::Quorum;
 use raft_store::{FeedItem, ReplicatedStore};
@@ -94,6 +95,10 @@ impl Alerts {
             let reported = report.iter().flat_map(|report| &report.problems);
             problems.extend(reported.map(|problem| (member.node_id, problem.clone())));
         }
+
+        // Other managers learn this by polling, but this manager's own report lacks it.
+        let divergence = self.store.diverged_since().map(health::Problem::StateDiverged);
+        problems.extend(divergence.map(|problem| (self.node_id, (&problem).into())));
 
         let mut observed = self.observations.problems();
         observed.extend(reports.into_values().flat_map(|report| report.observed));
