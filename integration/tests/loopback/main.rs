@@ -62,6 +62,7 @@ mod node_loss;
 mod other_roots;
 mod platforms;
 mod previews;
+mod project_settings;
 mod project_sources;
 mod projects;
 mod reboots;

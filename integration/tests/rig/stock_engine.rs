@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
-use integration::{Cluster, Role};
+use integration::{Cluster, Problems, Role, expect_problems};
 use pki::csr::CheckedCsr;
 use pki::{CertificateOrder, Csr, NodeChain, PrivateKeyPem, RootCa, Serial};
 use types::{NodeRole, Timestamp};
@@ -125,6 +125,7 @@ fn age_certificate(dir: &Path, root_key: &PrivateKeyPem) -> anyhow::Result<Strin
 
 #[test]
 fn an_engine_joins_with_its_own_command_and_works() -> anyhow::Result<()> {
+    expect_problems(&[Problems::Tasks]);
     let Some(mut cluster) = empty_cluster(3)? else {
         return Ok(());
     };

@@ -6,6 +6,7 @@ use super::{File, literals, markdown};
 
 const METRICS: &str = "docs/reference/metrics.md";
 const LABELS: &str = "docs/reference/labels.md";
+const CLIENT_LABELS: &str = "crates/core/types/src/settings/client_labels.rs";
 const LIMITS: &str = "docs/reference/limits.md";
 const EXIT_CODES: &str = "docs/reference/exit-codes.md";
 
@@ -70,6 +71,7 @@ pub(super) fn check(pages: &[File], sources: &[File]) -> Vec<String> {
     let mut findings = limits(page(LIMITS), sources, SIZE_LIMITS);
     findings.extend(compare(METRICS, page(METRICS), "", &metrics(sources)));
     findings.extend(compare(LABELS, page(LABELS), "", &labels(sources)));
+    findings.extend(client_labels(sources));
     for (program, path) in [("swarmd", "swarmd/src/exit"), ("swarmctl", "manager-client/src/error")]
     {
         let codes = exit_codes(sources, path);
@@ -122,7 +124,46 @@ fn labels(sources: &[File]) -> BTreeSet<String> {
     let mut literals = literals_below(sources, "crates/core/types/");
     literals.extend(literals_below(sources, "crates/core/pki/"));
     literals.extend(literals_below(sources, "crates/core/ingress-entry/"));
-    literals.into_iter().filter(is_label).collect()
+    literals.into_iter().filter(is_label).chain(client_label_rows(sources)).collect()
+}
+
+/// Returns the key with which a literal begins, if it is that of a `swarmctl.` label.
+fn client_label_key(literal: &str) -> Option<&str> {
+    let key = literal.split(['=', '{', ' ']).next()?;
+    key.strip_prefix("swarmctl.")?.starts_with(char::is_lowercase).then_some(key)
+}
+
+fn client_label_rows(sources: &[File]) -> BTreeSet<String> {
+    let literals = literals_below(sources, CLIENT_LABELS).into_iter();
+    literals.filter(|literal| client_label_key(literal).is_some()).collect()
+}
+
+/// Compares the `swarmctl.` labels that the code uses with the rows of their table.
+fn client_labels(sources: &[File]) -> Vec<String> {
+    let rows = client_label_rows(sources);
+    let is_in_family = |key: &str, prefix: &str| prefix.ends_with('.') && key.starts_with(prefix);
+    let mut unused = rows.clone();
+    let mut findings = Vec::new();
+
+    for file in sources.iter().filter(|file| file.name != CLIENT_LABELS) {
+        for (line, literal) in literals::of(file) {
+            let Some(key) = client_label_key(&literal) else { continue };
+            unused.retain(|row| key != row && !is_in_family(key, row));
+
+            let covers =
+                |row: &String| key == row || is_in_family(key, row) || is_in_family(row, key);
+            if !rows.iter().any(covers) {
+                findings.push(format!(
+                    "{}:{line}: the label {key} needs a row with its writers, readers and role in \
+                     {CLIENT_LABELS}, and the same row in {LABELS}",
+                    file.name
+                ));
+            }
+        }
+    }
+
+    findings.extend(unused.iter().map(|key| format!("{CLIENT_LABELS}: no code uses {key}")));
+    findings
 }
 
 fn exit_codes(sources: &[File], path: &str) -> BTreeSet<String> {
@@ -216,6 +257,19 @@ mod tests {
         let defined = labels(&[file("crates/core/types/src/a.rs", code)]);
         let page = "| Label |\n|---|\n| `swarm.priority` |\n| `swarmd.node/HOST/KEY` |";
         assert_eq!(compare("page", page, "", &defined), [""; 0]);
+    }
+
+    #[test]
+    fn a_swarmctl_label_needs_a_row_and_a_row_needs_a_user() {
+        let table = r#"row("swarmctl.a.b"); row("swarmctl.srv."); row("swarmctl.old");"#;
+        let code = r#"["swarmctl.", "swarmctl.a.", "swarmctl.a.b=1", "swarmctl.srv.{name}",
+            "swarmctl.new={value}"]"#;
+        let findings =
+            client_labels(&[file(CLIENT_LABELS, table), file("crates/a/src/a.rs", code)]);
+
+        assert_eq!(findings.len(), 2, "{findings:?}");
+        assert!(findings[0].starts_with("crates/a/src/a.rs:2: the label swarmctl.new needs a row"));
+        assert!(findings[1].ends_with("no code uses swarmctl.old"));
     }
 
     #[test]

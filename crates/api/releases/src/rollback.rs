@@ -16,7 +16,7 @@ use super::consequences::admit_restored;
 use super::snapshots::{outside, restore};
 use super::stack::{current_members, new_member};
 use super::start::{self, Caller, Recorded};
-use super::{Result, data, find, image_of, is_same, last_good};
+use super::{Result, data, find, image_of, is_same, last_good, project_settings};
 
 /// Starts a rollback. For a dry run, the caller drops the draft.
 ///
@@ -66,6 +66,7 @@ pub fn roll_back(
     }
     release.origin = Origin::Rollback(number);
     release.revision.clone_from(&target.revision);
+    release.settings = project_settings::of_rollback(&state, target);
     release.members = members(&state, target, release.is_confined)?;
     let is_waiting = |member: &Member| member.state == MemberState::Waiting;
     if target.id == newest.id && !undoes_command && !release.members.iter().any(is_waiting) {

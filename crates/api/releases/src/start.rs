@@ -25,6 +25,7 @@ use wire::swarm::v1 as pb;
 
 use super::editor::Editor;
 use super::git::gate;
+use super::project_settings;
 use super::stack::{current_members, is_owned, new_member, services_of};
 use super::{Result, consequences, data, forward, image_of, last_good, snapshots, summary};
 
@@ -62,6 +63,7 @@ pub fn start(
     release.revision = printable(&request.revision);
     release.policy = request.policy.unwrap_or_default().into();
     release.members = members(&state, request)?;
+    release.settings = project_settings::of_deploy(&state, request, &release.members);
     match &request.images {
         Some(images) => builds::accept(draft, stack, &images.staged)?,
         None => refuse_foreign_builds(&state, &release)?,
@@ -122,6 +124,7 @@ pub(super) fn new_release(
         revision: String::new(),
         origin: Origin::Deploy,
         policy: Policy::default(),
+        settings: None,
         state: ReleaseState::Deploying,
         message: String::new(),
         finished_at: Timestamp::ZERO,
@@ -255,6 +258,7 @@ fn repeats(new: &Release, active: &Release) -> bool {
     };
     active.state == ReleaseState::Deploying
         && active.policy.rolls_back == new.policy.rolls_back
+        && active.settings == new.settings
         && !(new.is_confined && may_be_guess)
         && new.members.iter().all(is_repeated)
 }
@@ -268,6 +272,7 @@ fn record_baseline(draft: &mut Draft, first: &Release, entropy: &mut dyn Entropy
         revision: String::new(),
         origin: Origin::Baseline,
         policy: Policy::default(),
+        settings: project_settings::current(draft.state(), first.stack()),
         members: members.into_values().collect(),
         ..first.clone()
     };

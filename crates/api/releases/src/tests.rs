@@ -9,6 +9,7 @@ mod history;
 mod kept_data;
 mod peers;
 mod problems;
+mod project_settings;
 mod retention;
 mod snapshots;
 mod split_settings;

@@ -51,8 +51,14 @@ pub(crate) fn projects(state: &State) -> BTreeSet<&str> {
     let labeled = state.services().iter().filter(|service| {
         service.spec.annotations.labels.contains_key(DRILL_LABEL) && !is_copy(&service.spec)
     });
-    let labeled: BTreeSet<_> = labeled.filter_map(|service| label_of(&**service)).collect();
-    let scheduled = labeled.into_iter().filter(|name| cron(state, name).is_some());
+    let mut candidates: BTreeSet<_> = labeled.filter_map(|service| label_of(&**service)).collect();
+
+    // The schedule outlives the service that it was deployed with.
+    let with_schedule = state.releases().iter().filter(|release| {
+        release.settings.as_ref().is_some_and(|settings| settings.labels.contains_key(DRILL_LABEL))
+    });
+    candidates.extend(with_schedule.map(|release| release.stack()));
+    let scheduled = candidates.into_iter().filter(|name| cron(state, name).is_some());
 
     let recorded = state.stacks().iter().filter_map(|stack| stack.drills());
     scheduled.chain(recorded.map(|drills| drills.parent.as_str())).collect()

@@ -22,9 +22,11 @@ use std::sync::Arc;
 
 use cluster_state::{Draft, Record, State};
 use control_base::error::ControlError;
+use control_base::project_settings;
 use control_base::stacks::{is_within, label_of};
 use types::access::Stack;
-use types::copies::{DrillPhase, StackCopy, setting_in};
+use types::copies::setting::SERVICE;
+use types::copies::{DRILL_COMMAND_LABEL, DRILL_LABEL, DrillPhase, StackCopy, setting_in};
 use types::level::STACK_COPIES;
 use types::one_off::OneOff;
 use types::{Entropy, Service};
@@ -117,12 +119,20 @@ fn services_of<'a>(state: &'a State, parent: &'a str) -> impl Iterator<Item = &'
     })
 }
 
-/// Returns a setting of the project. Each service has them all, and the last one deployed counts.
-fn setting<'a>(state: &'a State, parent: &'a str, label: &str, key: &str) -> Option<&'a str> {
-    let labeled = services_of(state, parent).filter_map(|service| {
-        Some((service.meta.updated_at, service.spec.annotations.labels.get(label)?))
-    });
-    setting_in(labeled.max()?.1, key)
+/// Returns a setting of the project.
+fn setting<'a>(state: &'a State, parent: &str, label: &str, key: &str) -> Option<&'a str> {
+    setting_in(project_settings::get(state, parent, label)?, key)
+}
+
+/// Returns the command that a drill runs in a service, unless the project has since given that job
+/// to another service, or to none.
+fn drill_command<'a>(state: &State, parent: &str, service: &'a Service) -> Option<&'a String> {
+    let labels = &service.spec.annotations.labels;
+    let deployed_with = labels.get(DRILL_LABEL).and_then(|lines| setting_in(lines, SERVICE));
+    if deployed_with.is_some() && deployed_with != setting(state, parent, DRILL_LABEL, SERVICE) {
+        return None;
+    }
+    labels.get(DRILL_COMMAND_LABEL)
 }
 
 fn is_preview_of(stack: &Stack, parent: &str) -> bool {

@@ -6,6 +6,7 @@ mod lease;
 mod lines;
 mod renames;
 mod revision;
+mod settings;
 
 use manager_client::client::{Client, call, retry_on_conflict};
 use manager_client::error::{CliError, Result};
@@ -38,10 +39,14 @@ use crate::volumes::feature_level;
 /// # Errors
 /// If the request fails.
 pub async fn list(client: &Client, stack: &str) -> Result<Vec<Release>> {
+    Ok(list_with_settings(client, stack).await?.releases)
+}
+
+async fn list_with_settings(client: &Client, stack: &str) -> Result<pb::ListReleasesResponse> {
     let request = ListReleasesRequest { stack: stack.to_owned() };
     match call("list the releases", client.releases().list(request)).await {
-        Err(error) if error.is_unimplemented() => Ok(Vec::new()),
-        listed => Ok(listed?.releases),
+        Err(error) if error.is_unimplemented() => Ok(pb::ListReleasesResponse::default()),
+        listed => listed,
     }
 }
 
@@ -133,7 +138,8 @@ impl Plan {
         client: &Client,
         wait: &WaitArgs,
     ) -> Result<Option<(Release, Vec<Step>)>> {
-        let history = list(client, &self.stack.name).await?;
+        let pb::ListReleasesResponse { releases: history, settings_checksum } =
+            list_with_settings(client, &self.stack.name).await?;
         let steps = Box::pin(self.steps(client)).await?;
         let remove: Vec<_> = self.removed_orphans().cloned().collect();
 
@@ -142,7 +148,7 @@ impl Plan {
         });
         let has_changes =
             self.options.force || !remove.is_empty() || steps.iter().any(Step::is_change);
-        if is_settled && !has_changes {
+        if is_settled && !has_changes && !settings::differ(&self.stack, &steps, settings_checksum) {
             return Ok(None);
         }
 

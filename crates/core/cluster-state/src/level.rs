@@ -162,6 +162,9 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::Inventory(inventory) if !inventory.empty.is_empty() => {
             Some(types::level::ADMISSION)
         }
+        Object::Release(release) if release.settings.is_some() => {
+            Some(types::level::PROJECT_SETTINGS)
+        }
         Object::Release(release) if !release.consequences.is_empty() => {
             Some(types::level::ADMISSION)
         }

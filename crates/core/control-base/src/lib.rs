@@ -4,6 +4,7 @@
 pub mod crud;
 pub mod error;
 pub mod lookup;
+pub mod project_settings;
 pub mod registry_login;
 pub mod release_record;
 pub mod stacks;

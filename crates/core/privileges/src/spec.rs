@@ -68,7 +68,8 @@ pub fn labels(given: &Labels, stack: &Stack, known: impl Fn(&str) -> bool) -> Ve
     for (key, value) in given {
         let lower = key.to_lowercase();
         let is_reserved = RESERVED.iter().any(|prefix| lower.starts_with(prefix))
-            || [PUBLIC_LABEL, ROUTES_LABEL].contains(&lower.trim());
+            || [PUBLIC_LABEL, ROUTES_LABEL].contains(&lower.trim())
+            || settings::is_admin_label(key);
         let is_foreign = key == STACK_LABEL && *value != stack.annotations.name;
         let is_refused = (is_reserved && !known(key)) || is_foreign || key.contains("{{");
         admin_only(is_refused, &format!("the label {key:?}"))?;

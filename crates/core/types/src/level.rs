@@ -114,6 +114,9 @@ pub const ALERT_CHANNELS: u32 = 5;
 /// Each project has its own tags for the images that it builds.
 pub const PROJECT_BUILDS: u32 = 6;
 
+/// A release stores the settings of its project.
+pub const PROJECT_SETTINGS: u32 = 7;
+
 /// The cluster stores the variables of projects.
 pub const VARIABLES: u32 = 6;
 

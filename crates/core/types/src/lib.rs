@@ -46,6 +46,7 @@ pub mod one_off;
 pub mod options;
 pub mod pinned_tag;
 pub mod port_scope;
+pub mod project_settings;
 pub mod quorum;
 pub mod reason;
 pub mod reboot;

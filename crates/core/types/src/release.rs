@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::id::ReleaseId;
 use crate::meta::{Annotations, Meta};
+use crate::project_settings::ProjectSettings;
 use crate::service::ServiceSpec;
 use crate::time::Timestamp;
 
@@ -42,6 +43,8 @@ pub struct Release {
     pub origin: Origin,
     /// How it is carried out.
     pub policy: Policy,
+    /// The settings of the project; `None` if it began below the level that stores them.
+    pub settings: Option<ProjectSettings>,
     /// Its progress or outcome.
     pub state: ReleaseState,
     /// Why it was interrupted, or why it was not rolled back. It quotes nothing but names.

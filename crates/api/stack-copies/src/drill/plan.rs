@@ -11,9 +11,7 @@ use types::access::Stack;
 use types::claim::{COPIES_LABEL, Copies};
 use types::container::{Healthcheck, Mount, MountKind, VolumeOptions};
 use types::copies::setting::SERVICE;
-use types::copies::{
-    DRILL_COMMAND_LABEL, DRILL_LABEL, NO_DRILL_LABEL, PARENT_LABEL, dns_label, drill_prefix,
-};
+use types::copies::{DRILL_LABEL, NO_DRILL_LABEL, PARENT_LABEL, dns_label, drill_prefix};
 use types::naming::{RESOLVE_STARTING_LABEL, STACK_LABEL};
 use types::network::{ENCRYPTED_OPTION, NetworkAttachmentConfig, OVERLAY};
 use types::one_off::{self, OneOff};
@@ -113,9 +111,8 @@ impl Plan {
         }
 
         // The command's service may be one that only exists to be run, and so has no copy.
-        let checker = services_of(state, parent).find_map(|service| {
-            Some((service, service.spec.annotations.labels.get(DRILL_COMMAND_LABEL)?))
-        });
+        let checker = services_of(state, parent)
+            .find_map(|service| Some((service, crate::drill_command(state, parent, service)?)));
         if checker.is_none()
             && let Some(service) = setting(state, parent, DRILL_LABEL, SERVICE)
         {

@@ -110,6 +110,21 @@ fn the_command_decides_and_a_later_pass_ends_the_failure() {
 }
 
 #[test]
+fn a_command_that_the_project_has_dropped_does_not_run() {
+    let mut world = World::new();
+    world.label(DRILL_LABEL, "service=db");
+    world.label(DRILL_COMMAND_LABEL, "false");
+    world.run(1);
+
+    // A later deploy has named only this service.
+    let mut web = spec("shop", "web", "");
+    web.annotations.labels.insert(DRILL_LABEL.into(), "timeout=600".into());
+    world.create(web);
+
+    assert_eq!(world.whole_drill().verdict, "passed");
+}
+
+#[test]
 fn a_service_that_keeps_exiting_fails_the_drill() {
     let mut world = World::new();
     world.cluster.agents.set_behaviour("db:1", Behaviour::Crashes);

@@ -1,4 +1,4 @@
-//! `x-drill` and `x-preview` of a project, as labels of its services. The leader reads them there.
+//! `x-drill` and `x-preview` of a project, as labels of its services. A release stores them once.
 
 use docker_cli::parse::scalar;
 use types::copies::setting::{CRON, EXPIRES, LOGIN, SERVICE, TIME_ZONE, TIMEOUT};

@@ -1637,6 +1637,9 @@ pub struct ReleaseRecord {
     pub rollback_to: u64,
     #[prost(message, optional, tag = "10")]
     pub policy: ::core::option::Option<ReleasePolicy>,
+    /// Absent if the release began below feature level 7.
+    #[prost(message, optional, tag = "1500")]
+    pub settings: ::core::option::Option<ProjectSettingsRecord>,
     #[prost(enumeration = "ReleaseState", tag = "11")]
     pub state: i32,
     #[prost(string, tag = "12")]
@@ -1648,6 +1651,16 @@ pub struct ReleaseRecord {
     /// The answer of the admission check, as sentences.
     #[prost(string, repeated, tag = "30")]
     pub consequences: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The settings of a whole project.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ProjectSettingsRecord {
+    /// By the keys of the service labels in which clients send them.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// The HTTP ingress of the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -7674,6 +7687,9 @@ pub struct ListReleasesRequest {
 pub struct ListReleasesResponse {
     #[prost(message, repeated, tag = "1")]
     pub releases: ::prost::alloc::vec::Vec<Release>,
+    /// Changes with the settings of the project, such as `x-drill`. Absent below feature level 7.
+    #[prost(fixed32, optional, tag = "1500")]
+    pub settings_checksum: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchReleaseRequest {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use types::id::ReleaseId;
+use types::project_settings::ProjectSettings;
 use types::release::{Member, MemberAction, MemberState, Origin, Policy, Release, ReleaseState};
 use types::{Annotations, ServiceSpec, Timestamp};
 
@@ -78,6 +79,10 @@ pub(crate) fn release(release: &Release) -> v1::ReleaseRecord {
             waits_for_health: release.policy.waits_for_health,
             crash_loop_grace_secs: release.policy.crash_loop_grace.as_secs(),
         }),
+        settings: release
+            .settings
+            .as_ref()
+            .map(|settings| v1::ProjectSettingsRecord { labels: settings.labels.clone() }),
         state: v1::ReleaseState::from(release.state).into(),
         message: release.message.clone(),
         finished_at_ns: release.finished_at.0,
@@ -120,6 +125,7 @@ pub(crate) fn read_release(record: v1::ReleaseRecord) -> Result<Release> {
             v1::ReleaseOrigin::Baseline => Origin::Baseline,
         },
         policy: record.policy.ok_or(RecordError::Unknown("policy"))?.into(),
+        settings: record.settings.map(|settings| ProjectSettings { labels: settings.labels }),
         state: variant::<v1::ReleaseState>("state", record.state)?.into(),
         message: record.message,
         finished_at: Timestamp(record.finished_at_ns),

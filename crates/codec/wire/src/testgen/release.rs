@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use types::Annotations;
 use types::id::ReleaseId;
+use types::project_settings::ProjectSettings;
 use types::release::{Member, MemberAction, MemberState, Origin, Policy, Release, ReleaseState};
 
 use super::Gen;
@@ -26,6 +27,7 @@ impl Gen {
                 waits_for_health: self.flip(),
                 crash_loop_grace: Duration::from_secs(self.pick(&[0, 90])),
             },
+            settings: self.maybe(|g| ProjectSettings { labels: g.labels() }),
             state: self.pick(&[
                 ReleaseState::Deploying,
                 ReleaseState::RollingBack,

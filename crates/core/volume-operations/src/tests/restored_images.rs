@@ -99,6 +99,7 @@ fn an_undo_makes_one_backup_due_soon_after_it_ends() {
         revision: String::new(),
         origin: Origin::Rollback(1),
         policy: Policy::default(),
+        settings: None,
         state: ReleaseState::Deploying,
         message: String::new(),
         finished_at: Timestamp::ZERO,

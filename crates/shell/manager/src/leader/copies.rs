@@ -59,6 +59,8 @@ impl Controller for StackCopies {
 fn is_relevant(change: &Change) -> bool {
     match change {
         Change::Service(diff) => diff.latest().spec.annotations.labels.contains_key(DRILL_LABEL),
+        // A release can change the schedule without changing a service.
+        Change::Release(diff) => diff.latest().settings.is_some(),
         // The feature level decides whether schedules count, and a grant whether previews stay.
         Change::Cluster(_) | Change::Stack(_) => true,
         _ => false,

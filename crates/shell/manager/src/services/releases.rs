@@ -48,8 +48,11 @@ impl rpc::v1::releases_server::Releases for ReleasesApi {
         request: Request<pb::ListReleasesRequest>,
     ) -> Reply<pb::ListReleasesResponse> {
         let state = self.control.read().await?;
-        let releases = releases::list(&state, &request.get_ref().stack);
-        Ok(Response::new(pb::ListReleasesResponse { releases }))
+        let stack = &request.get_ref().stack;
+        Ok(Response::new(pb::ListReleasesResponse {
+            releases: releases::list(&state, stack),
+            settings_checksum: releases::settings_checksum(&state, stack),
+        }))
     }
 
     async fn watch(&self, request: Request<pb::WatchReleaseRequest>) -> Reply<Self::WatchStream> {
