@@ -28,6 +28,13 @@ const BANNED: [(&str, &str); 6] = [
 /// Files that may break one rule. The list only shrinks.
 const EXCEPTIONS: [(&str, &str); 1] = [("xtask/src/tidy.rs", "banned words are named here")];
 
+/// The code of the commands, which waits only through `manager_client::wait::Wait`.
+const CLIENTS: [&str; 2] = ["cmd/swarmctl/src/", "crates/client/"];
+
+/// The clients' code that may sleep: the waits themselves, and the console, which is a server.
+const MAY_SLEEP: [&str; 2] =
+    ["crates/client/manager-client/src/wait/", "crates/client/web-console/"];
+
 /// Checks the whole workspace.
 pub(crate) fn run() -> ExitCode {
     let root = root();
@@ -42,6 +49,7 @@ pub(crate) fn run() -> ExitCode {
         };
         let source = Source::new(&text, &name);
         check_file(&name, &source, &mut findings);
+        findings.extend(check_waits(&name, &source));
     }
     report(findings)
 }
@@ -84,6 +92,19 @@ fn check_file(name: &str, source: &Source<'_>, findings: &mut Vec<String>) {
     }
 }
 
+/// Finds a client that sleeps by itself, and so has its own idea of an outage and its exit code.
+fn check_waits(name: &str, source: &Source<'_>) -> Option<String> {
+    let is_in = |dirs: &[&str]| dirs.iter().any(|dir| name.starts_with(dir));
+    if !is_in(&CLIENTS) || is_in(&MAY_SLEEP) {
+        return None;
+    }
+
+    let sleeps = |line: &str| line.contains("sleep(") || line.contains("sleep_until(");
+    let mut lines = source.lines().take(source.lines_without_tests());
+    let (number, _) = lines.find(|(_, line)| sleeps(line))?;
+    Some(format!("{name}:{number}: a client waits with `manager_client::wait::Wait`"))
+}
+
 /// The source files of all crates that are written by hand.
 pub(crate) fn rust_files(root: &Path) -> Vec<PathBuf> {
     let dirs = ["crates", "cmd", "integration", "xtask"].map(|dir| root.join(dir));
@@ -110,4 +131,21 @@ pub(crate) fn files_below(dirs: &[PathBuf], extension: &str) -> Vec<PathBuf> {
     }
     files.sort();
     files
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_waits_of_a_client_may_sleep() {
+        let check = |name: &str, text: &str| check_waits(name, &Source::new(text, name));
+        let polls = "loop {\n    sleep(PERIOD).await;\n}";
+
+        assert!(check("cmd/swarmctl/src/git.rs", polls).is_some_and(|found| found.contains(":2:")));
+        assert_eq!(check("crates/client/manager-client/src/wait/patience.rs", polls), None);
+        assert_eq!(check("crates/shell/agent/src/session.rs", polls), None);
+        let in_test = format!("#[cfg(test)]\nmod tests {{\n{polls}\n}}");
+        assert_eq!(check("cmd/swarmctl/src/git.rs", &in_test), None);
+    }
 }

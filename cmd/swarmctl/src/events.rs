@@ -1,11 +1,8 @@
 //! `events`: lists and follows the cluster's events.
 
-use std::time::Duration;
-
 use clap::Args;
 use manager_client::history;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 use types::Timestamp;
 use wire::swarm::v1::{Event, EventFilter, EventId, ListPastEventsRequest, WatchEventsRequest};
 
@@ -16,11 +13,9 @@ use crate::out::template::Template;
 use crate::out::{self, escape};
 use crate::parse::filter::Filters;
 use crate::times::{self, Since, since};
+use crate::wait::Wait;
 
 const ATTEMPT: &str = "read the events";
-
-/// How long the manager may be unreachable before the command stops following.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const TYPES: &str =
     "task, service, node, volume, backup, certificate, address, dns, network, secret, config";
@@ -95,18 +90,13 @@ fn watch_request(args: &EventsArgs) -> Result<WatchEventsRequest> {
 /// Prints events. With `--follow`, resumes after the last event if the stream breaks.
 pub(crate) async fn run(client: &Client, args: &EventsArgs) -> Result<()> {
     let mut request = watch_request(args)?;
-    let mut failing_since = None;
+    let mut wait = Wait::begin();
     loop {
-        let error = match print_events(client, &mut request, args, &mut failing_since).await {
-            Ok(()) if !args.follow => return Ok(()),
-            Ok(()) => CliError::Failed("the manager ended the stream of events".into()),
-            Err(error) if args.follow && error.is_transient() => error,
-            Err(error) => return Err(error),
-        };
-        if failing_since.get_or_insert_with(Instant::now).elapsed() > OUTAGE_TIMEOUT {
-            return Err(error);
+        let ended = print_events(client, &mut request, args, &mut wait).await;
+        if !args.follow {
+            return ended;
         }
-        sleep(Duration::from_millis(500)).await;
+        wait.outlast(ended.err().unwrap_or_else(|| CliError::stream_ended(ATTEMPT))).await?;
     }
 }
 
@@ -114,7 +104,7 @@ async fn print_events(
     client: &Client,
     request: &mut WatchEventsRequest,
     args: &EventsArgs,
-    failing_since: &mut Option<Instant>,
+    wait: &mut Wait,
 ) -> Result<()> {
     let format = args.format.as_deref();
     let template = match format {
@@ -129,7 +119,7 @@ async fn print_events(
             .await?;
     let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
     while let Some(batch) = stream.message().await.map_err(stream_error)? {
-        *failing_since = None;
+        wait.note_answer();
         if batch.missed {
             out::note("warning: some events may be missing, because this manager lacks them");
         }

@@ -7,7 +7,6 @@ mod sync;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use tokio::time::{Instant, sleep};
 use types::access::Role;
 use wire::swarm::v1 as pb;
 
@@ -17,11 +16,7 @@ use crate::compose::for_git;
 use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::listing::ListArgs;
-
-const POLL_PERIOD: Duration = Duration::from_millis(200);
-
-/// How long the managers may be unavailable, as during an election, before a wait fails.
-const OUTAGE_TIME_MAX: Duration = Duration::from_secs(30);
+use crate::wait::Wait;
 
 /// How long `add` and `update` wait for the leader to check the repository.
 const FIRST_CHECK_TIME_MAX: Duration = Duration::from_secs(60);
@@ -197,22 +192,18 @@ async fn wait(
     limit: Option<Duration>,
     is_over: impl Fn(&pb::GitSource) -> bool,
 ) -> Result<pb::GitSource> {
-    let began = Instant::now();
-    let mut last_contact = began;
+    let mut wait = Wait::for_work("the work on the source").at_most(limit);
     loop {
-        match Box::pin(get(client, stack)).await {
-            Ok(source) if is_over(&source) => return Ok(source),
-            Ok(_) => last_contact = Instant::now(),
-            Err(error) if error.is_transient() && last_contact.elapsed() < OUTAGE_TIME_MAX => {}
-            Err(error) => return Err(error),
+        let source = wait.ask(|| get(client, stack)).await?;
+        if is_over(&source) {
+            return Ok(source);
         }
 
-        if limit.is_some_and(|limit| began.elapsed() >= limit) {
+        if !wait.try_again().await {
             return Err(CliError::NotConverged(format!(
                 "the leader has not finished yet\nhint: `swarmctl git status {stack}` shows its \
                  progress"
             )));
         }
-        sleep(POLL_PERIOD).await;
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, value_parser};
 use rpc::Refusal;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use types::Timestamp;
 use types::level::MIDDLEWARE;
 use wire::swarm::v1::{
@@ -23,12 +23,12 @@ use crate::error::{CliError, Result};
 use crate::listing::{collect, table};
 use crate::out;
 use crate::out::listing::ListArgs;
+use crate::wait::Wait;
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// How long `enable` waits for the proxies.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_PERIOD: Duration = Duration::from_millis(250);
 
 /// Nodes that already run a proxy need this long to report on new settings.
 const REPORT_TIME: Duration = Duration::from_secs(2);
@@ -213,14 +213,13 @@ async fn enable(client: &Client, args: EnableArgs) -> Result<()> {
     call("enable the ingress", client.ingress().enable(request)).await?;
 
     // Wait until every proxy has either started or reported a problem.
-    let deadline = Instant::now() + START_TIMEOUT;
-    sleep(REPORT_TIME).await;
+    let mut wait = Wait::for_work("the start of the proxies").at_most(START_TIMEOUT);
+    Wait::begin().every(REPORT_TIME).pause().await;
     let current = loop {
-        let current = status(client).await?;
-        if current.nodes.iter().all(|node| node.state != "starting") || Instant::now() >= deadline {
+        let current = wait.ask(|| status(client)).await?;
+        if current.nodes.iter().all(|node| node.state != "starting") || !wait.try_again().await {
             break current;
         }
-        sleep(POLL_PERIOD).await;
     };
 
     node_problems(&current).for_each(|text| out::note(&format!("warning: {text}")));

@@ -9,6 +9,7 @@ use wire::swarm::v1::{ListDrainWaitsRequest, SetMemberOverrideRequest};
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
+use crate::wait::Wait;
 use crate::{out, resolve};
 
 /// How often a drain asks what it waits for.
@@ -30,6 +31,16 @@ impl MemberArgs {
     /// Gives the override if the flag is set. `target` is the name or ID of what `scope` selects.
     pub(crate) async fn give(self, client: &Client, scope: Scope, target: &str) -> Result<Given> {
         Box::pin(self.give_for_slot(client, scope, target, 0)).await
+    }
+
+    /// Like [`Self::give`], after the command has made its change, which an outage does not stop.
+    pub(crate) async fn give_after_change(
+        self,
+        client: &Client,
+        scope: Scope,
+        target: &str,
+    ) -> Result<Given> {
+        Wait::for_work("the change").ask(|| self.give(client, scope, target)).await
     }
 
     /// Like [`Self::give`], for one copy of a volume.
@@ -116,8 +127,9 @@ pub(crate) async fn follow_drain_waits(
     ids: &[String],
     mut shown: Vec<String>,
 ) -> Infallible {
+    let mut wait = Wait::begin().every(POLL);
     loop {
-        tokio::time::sleep(POLL).await;
+        wait.pause().await;
         shown = show_drain_waits(client, ids, &shown).await;
     }
 }

@@ -15,6 +15,7 @@ use crate::client::{Client, call};
 use crate::error::Result;
 use crate::out::{self, human, table};
 use crate::resolve;
+use crate::wait::Wait;
 
 const REFRESH_PERIOD: Duration = Duration::from_secs(2);
 const TASKS_MAX: u32 = 10_000;
@@ -68,10 +69,11 @@ pub(crate) async fn run(client: &Client, args: &TopArgs) -> Result<()> {
         return out::print_formatted(&shown, args.format.as_deref(), text, object);
     }
 
+    let mut wait = Wait::begin().every(REFRESH_PERIOD);
     let mut notice = String::new();
     loop {
         draw(&(notice + &text(&shown)))?;
-        tokio::time::sleep(REFRESH_PERIOD).await;
+        wait.pause().await;
         notice = String::new();
         match fetch_figures(client, &scope, args.sort).await {
             Ok(figures) => shown = figures,

@@ -56,6 +56,7 @@ mod members;
 mod moving;
 mod node_loss;
 mod other_roots;
+mod outages;
 mod platforms;
 mod previews;
 mod project_sources;

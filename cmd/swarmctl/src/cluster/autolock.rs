@@ -15,6 +15,7 @@ use super::{current_cluster, status};
 use crate::client::{Client, call, retry_on_conflict};
 use crate::error::{CliError, Result};
 use crate::out;
+use crate::wait::Wait;
 
 /// The input limit, about twenty times the length of a key.
 const INPUT_BYTES_MAX: u64 = 1024;
@@ -55,9 +56,10 @@ pub(super) async fn unlock(client: &Client) -> Result<()> {
     call("unlock", client.lock().unlock(UnlockRequest { unlock_key })).await?;
 
     let started = async {
+        let mut wait = Wait::begin().every(POLL_PERIOD);
         // The socket closes briefly. A manager that was demoted restarts as a worker.
         while status::fetch(client).await.is_err_and(|e| !e.is(Refusal::NoManager)) {
-            tokio::time::sleep(POLL_PERIOD).await;
+            wait.pause().await;
         }
     };
     tokio::time::timeout(START_TIMEOUT, started).await.map_err(|_| {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use wire::swarm::v1::{
     EncryptionStatus, GetEncryptionRequest, NodeEncryption, RotateTrafficKeysRequest,
     SetEncryptionRequest, TrafficEncryption,
@@ -11,6 +11,7 @@ use wire::swarm::v1::{
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out;
+use crate::wait::Wait;
 
 /// How long a command waits without seeing another node finish.
 const STALL_TIMEOUT: Duration = Duration::from_secs(45);
@@ -121,20 +122,22 @@ fn names(mut all: Vec<&str>) -> String {
 /// Waits until all nodes are done or progress stalls. Returns the last status.
 async fn wait(client: &Client, is_waiting: IsWaiting) -> Result<EncryptionStatus> {
     let mut fewest = usize::MAX;
-    let mut deadline = Instant::now();
-    loop {
+    let mut wait = Wait::for_work("the change").every(POLL_PERIOD).at_most(STALL_TIMEOUT);
+    let read = || async {
         let mut networks = client.networks();
-        let pending = networks.get_encryption(GetEncryptionRequest {});
-        let status = call("read the state of encryption", pending).await?;
+        call("read the state of encryption", networks.get_encryption(GetEncryptionRequest {})).await
+    };
+
+    loop {
+        let status = wait.ask(read).await?;
         let left = waiting(&status, is_waiting).len();
         if left < fewest {
             fewest = left;
-            deadline = Instant::now() + STALL_TIMEOUT;
+            wait.extend();
         }
-        if left == 0 || Instant::now() >= deadline {
+        if left == 0 || !wait.try_again().await {
             return Ok(status);
         }
-        sleep(POLL_PERIOD).await;
     }
 }
 

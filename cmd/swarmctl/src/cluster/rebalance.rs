@@ -4,21 +4,17 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
 use wire::swarm::v1::{RebalanceRequest, RebalanceResponse, SkippedService, TaskMove};
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out::table::align;
-use crate::wait::WaitArgs;
+use crate::wait::{Wait, WaitArgs};
 use crate::{out, resolve, show};
 
 const ATTEMPT: &str = "rebalance the cluster";
 
 const POLL_PERIOD: Duration = Duration::from_secs(1);
-
-/// How long polling may fail, for example during an election, before the command stops waiting.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Flags of `cluster rebalance`.
 #[derive(Debug, Args)]
@@ -85,43 +81,32 @@ async fn follow(
     client: &Client,
     request: RebalanceRequest,
     moves_total: u32,
-    wait: &WaitArgs,
+    args: &WaitArgs,
 ) -> Result<()> {
     let poll = RebalanceRequest { plan_only: true, ..request };
-    let began = Instant::now();
-    let mut last_contact = Instant::now();
+    let read = || async {
+        let client = client.reconnect().await?;
+        call(ATTEMPT, client.cluster().rebalance(poll.clone())).await
+    };
+
+    let mut wait = Wait::for_work("the rebalance").every(POLL_PERIOD).at_most(args.timeout);
     let mut last_line = String::new();
     loop {
-        sleep(POLL_PERIOD).await;
-        let pending = async {
-            let client = client.reconnect().await?;
-            call(ATTEMPT, client.cluster().rebalance(poll.clone())).await
-        };
-
-        match pending.await {
-            Ok(response) => {
-                last_contact = Instant::now();
-                let line = progress(&response, moves_total);
-                if line != last_line && !wait.quiet {
-                    out::note(&line);
-                }
-                last_line = line;
-                if !response.in_progress {
-                    return check_finished(&response, poll.moves_max > 0);
-                }
-            }
-            Err(error) => {
-                let is_transient = error.is_transient() || matches!(error, CliError::Failed(_));
-                if !is_transient || last_contact.elapsed() > OUTAGE_TIMEOUT {
-                    return Err(error);
-                }
-            }
+        wait.pause().await;
+        let response = wait.ask(read).await?;
+        let line = progress(&response, moves_total);
+        if line != last_line && !args.quiet {
+            out::note(&line);
+        }
+        last_line = line;
+        if !response.in_progress {
+            return check_finished(&response, poll.moves_max > 0);
         }
 
-        if wait.timeout.is_some_and(|timeout| began.elapsed() >= timeout) {
+        if wait.is_over() {
             return Err(CliError::NotConverged(format!(
                 "not balanced after {}: {last_line} (the rebalance continues)",
-                out::human::go_duration(wait.timeout.unwrap_or_default())
+                out::human::go_duration(args.timeout.unwrap_or_default())
             )));
         }
     }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use clap::Args;
 use compose::{Host, Project, Stack};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 use types::copies::preview_stack;
 use wire::swarm::v1 as pb;
 
@@ -19,8 +18,7 @@ use crate::listing::{table, time};
 use crate::out;
 use crate::out::listing::ListArgs;
 use crate::volume::operation;
-
-const POLL_PERIOD: Duration = Duration::from_millis(300);
+use crate::wait::Wait;
 
 /// How long a command waits for a removal, which then continues without it.
 const REMOVAL_TIME_MAX: Duration = Duration::from_secs(5 * 60);
@@ -148,7 +146,8 @@ async fn open(
 
     let opened = send(client, request).await?;
     for id in &opened.restore_ids {
-        for status in manager_client::operation::list(client, id).await? {
+        let mut wait = Wait::for_work(format!("operation {id}"));
+        for status in wait.ask(|| manager_client::operation::list(client, id)).await? {
             let attempt = format!("restore volume {}", status.volume);
             operation::follow(client, &attempt, status).await?;
         }
@@ -218,10 +217,11 @@ async fn remove(client: &Client, parent: &str, name: &str, dry_run: bool) -> Res
 
 /// Waits until a preview is gone, or only nodes that are down have anything of it.
 async fn await_removal(client: &Client, parent: &str, name: &str) -> Result<()> {
-    let deadline = Instant::now() + REMOVAL_TIME_MAX;
-    while Instant::now() < deadline {
-        match find(client, parent, name).await {
-            Ok(Some(preview)) if !preview.awaited_nodes.is_empty() => {
+    let work = format!("the removal of preview {name}");
+    let mut wait = Wait::for_work(&work).at_most(REMOVAL_TIME_MAX);
+    loop {
+        match wait.ask(|| find(client, parent, name)).await? {
+            Some(preview) if !preview.awaited_nodes.is_empty() => {
                 out::note(&format!(
                     "warning: the removal of {} ends when {} is up again, or has left the cluster",
                     preview.stack,
@@ -229,14 +229,13 @@ async fn await_removal(client: &Client, parent: &str, name: &str) -> Result<()> 
                 ));
                 return Ok(());
             }
-            Ok(Some(preview)) if preview.is_removing => {}
-            Ok(_) => return Ok(()),
-            Err(error) if error.is_transient() => {}
-            Err(error) => return Err(error),
+            Some(preview) if preview.is_removing => {}
+            _ => return Ok(()),
         }
-        sleep(POLL_PERIOD).await;
+        if !wait.try_again().await {
+            return Err(CliError::NotConverged(format!("{work} continues")));
+        }
     }
-    Err(CliError::NotConverged(format!("the removal of preview {name} continues")))
 }
 
 /// Runs `compose previews`.

@@ -91,7 +91,7 @@ pub(super) async fn run(
         previewed: 0,
         snapshots: args.snapshot.iter().map(|id| id.trim().to_ascii_lowercase()).collect(),
     };
-    let mut answer = call("roll back", client.releases().rollback(request.clone())).await?;
+    let mut answer = send(client, request.clone()).await?;
     print_warnings(&answer);
 
     if must_ask && let Some(preview) = &answer.release {
@@ -106,7 +106,7 @@ pub(super) async fn run(
             dry_run: false,
             ..request
         };
-        answer = call("roll back", client.releases().rollback(confirmed)).await?;
+        answer = send(client, confirmed).await?;
     }
     let Some(release) = answer.release else {
         return Ok(());
@@ -126,7 +126,7 @@ pub(super) async fn run(
         timeout: args.wait_timeout.filter(|timeout| !timeout.is_zero()),
         quiet: args.quiet,
     };
-    let given = args.members.give(client, Scope::Stack, &release.stack).await?;
+    let given = args.members.give_after_change(client, Scope::Stack, &release.stack).await?;
     let subject = Subject::rollback(&release);
     let change = async {
         let ended = Box::pin(release::follow(client, release, lines, &wait)).await;
@@ -134,6 +134,17 @@ pub(super) async fn run(
     };
     let result = Box::pin(report.follow(client, subject, &wait, change)).await;
     given.end(client, wait.detach, result).await
+}
+
+/// Sends the request only once, because a second rollback could undo the first.
+async fn send(client: &Client, request: RollbackReleaseRequest) -> Result<RollbackReleaseResponse> {
+    let is_change = !request.dry_run;
+    match call("roll back", client.releases().rollback(request)).await {
+        Err(error) if is_change && error.is_in_doubt() => Err(CliError::NotConverged(format!(
+            "{error}\nhint: `swarmctl compose history` shows whether the rollback has begun"
+        ))),
+        answer => answer,
+    }
 }
 
 /// Refuses a cluster whose leader might ignore `--with-data`, and return only the images.

@@ -20,7 +20,7 @@ use crate::member_sets::{MemberArgs, Scope};
 use crate::out;
 use crate::resolve::Named;
 use crate::service::logs::ProjectLogsArgs;
-use crate::wait::WaitArgs;
+use crate::wait::{Wait, WaitArgs};
 
 /// Flags of `compose up`.
 #[derive(Debug, Default, Args)]
@@ -232,13 +232,20 @@ pub(super) async fn run(
     if args.detach || args.wait || args.no_wait || attached.is_empty() {
         return Ok(());
     }
-    let mut services = deploy::services(client, Some(&name)).await?;
+    let mut wait = Wait::for_work("the project");
+    let mut services = wait.ask(|| deploy::services(client, Some(&name))).await?;
     services.retain(|service| attached.iter().any(|name| name == service.name()));
     let ids = services.into_iter().map(|service| service.id).collect();
     out::note("following the output; Ctrl+C leaves the services running");
     let logs = ProjectLogsArgs::following(began);
     tokio::select! {
-        ended = Box::pin(logs.run(client, ids)) => ended,
+        ended = Box::pin(logs.run(client, ids)) => match ended {
+            // The deploy has succeeded, so an outage only ends the output.
+            Err(error) if error.is_transient() => {
+                Err(CliError::NotConverged(format!("{error}; the services keep running")))
+            }
+            ended => ended,
+        },
         _ = tokio::signal::ctrl_c() => Ok(()),
     }
 }

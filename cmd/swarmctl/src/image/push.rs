@@ -22,6 +22,7 @@ use super::platforms::{Nodes, Platform};
 use crate::client::{Client, call, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::out::{self, human};
+use crate::wait::Wait;
 
 /// Maximum size of one chunk.
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -316,6 +317,7 @@ async fn push(
     manifest: &Manifest,
     origin: Origin<'_>,
 ) -> Result<CommitImageResponse> {
+    let mut wait = Wait::begin().every(RETRY_PAUSE);
     for _ in 1..ATTEMPTS_MAX {
         match Box::pin(try_push(client, archive, manifest, origin)).await {
             Err(CliError::Call { code: Code::Aborted | Code::Unavailable, why, .. }) => {
@@ -323,7 +325,7 @@ async fn push(
             }
             done => return done,
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        wait.pause().await;
     }
     Box::pin(try_push(client, archive, manifest, origin)).await
 }

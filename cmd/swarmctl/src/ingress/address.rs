@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 use types::Timestamp;
 use types::ingress::address::Health;
 use types::ingress::address::parse;
@@ -13,13 +12,14 @@ use wire::swarm::v1::{
     AddAddressRequest, AddressProvider, AddressStatus, IngressStatus, RemoveAddressRequest,
 };
 
-use super::{POLL_PERIOD, status};
+use super::status;
 use crate::client::{Client, call};
 use crate::compat;
 use crate::error::{CliError, Result};
 use crate::listing::{self, table};
 use crate::out::listing::ListArgs;
 use crate::out::{self, human};
+use crate::wait::Wait;
 
 /// How long `add` waits. The leader ends each of its two checks after 30 s.
 const ADD_TIMEOUT: Duration = Duration::from_secs(90);
@@ -135,20 +135,19 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
 
 /// Waits until an address is in service or refused. Otherwise returns its last status.
 async fn wait(client: &Client, address: IpAddr) -> Result<AddressStatus> {
-    let deadline = Instant::now() + ADD_TIMEOUT;
+    let mut wait = Wait::for_work(format!("the check of {address}")).at_most(ADD_TIMEOUT);
     loop {
-        let Some(found) = find(client, address).await? else {
+        let Some(found) = wait.ask(|| find(client, address)).await? else {
             return Err(CliError::Failed(format!("{address} was removed meanwhile")));
         };
         // After a resume, "unavailable" lasts until the leader has chosen a holder.
         if matches!(
             Health::from_name(&found.state),
             Some(Health::Active | Health::Refused | Health::Paused | Health::Disabled)
-        ) || Instant::now() >= deadline
+        ) || !wait.try_again().await
         {
             return Ok(found);
         }
-        sleep(POLL_PERIOD).await;
     }
 }
 

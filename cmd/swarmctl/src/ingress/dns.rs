@@ -4,18 +4,20 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
 use types::level::DNS_ZONES;
 use wire::swarm::v1::{
     AdoptDnsNameRequest, DnsName, DnsZone, IngressStatus, RemoveDnsZoneRequest, SetDnsZoneRequest,
 };
 
-use super::{POLL_PERIOD, status};
+use super::status;
 use crate::client::{Client, call, call_within};
 use crate::error::{CliError, Result};
 use crate::listing::{table, time};
 use crate::out;
 use crate::out::listing::ListArgs;
+use crate::wait::Wait;
+
+const POLL_PERIOD: Duration = Duration::from_millis(500);
 
 /// How long a command waits for the DNS provider.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -101,11 +103,11 @@ async fn wait(
     limit: Duration,
     is_done: impl Fn(&[DnsZone]) -> bool,
 ) -> Result<Vec<DnsZone>> {
-    let deadline = Instant::now() + limit;
+    let mut wait = Wait::for_work("the update of the records").every(POLL_PERIOD).at_most(limit);
     loop {
-        sleep(2 * POLL_PERIOD).await;
-        let zones = status(client).await?.dns_zones;
-        if is_done(&zones) || Instant::now() >= deadline {
+        wait.pause().await;
+        let zones = wait.ask(|| status(client)).await?.dns_zones;
+        if is_done(&zones) || wait.is_over() {
             return Ok(zones);
         }
     }

@@ -5,9 +5,11 @@ use std::time::Duration;
 use clap::Args;
 use manager_client::replication;
 use rpc::Refusal;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use wire::api::node_spec::Availability;
 use wire::api::{self, Node, NodeRole, NodeSpec};
+use wire::swarm::v1::member::Role;
+use wire::swarm::v1::{Member, StatusRequest, StatusResponse};
 
 use crate::client::{CALL_TIMEOUT, Client, call, retry_on_conflict};
 use crate::error::{CliError, Result};
@@ -16,11 +18,9 @@ use crate::out::human;
 use crate::out::inspect::combine_errors;
 use crate::parse::{keyed, scalar};
 use crate::resolve::{self, Named};
-use crate::wait::{WaitArgs, removal};
+use crate::wait::{Wait, WaitArgs, removal};
 use crate::{out, show};
 
-/// The polling interval while waiting for a node.
-const POLL: Duration = Duration::from_millis(200);
 /// The default timeout. Issuing a certificate and joining or leaving raft take a second or two.
 const ROLE_TIMEOUT: &str = "30s";
 
@@ -113,73 +113,110 @@ async fn change_role(client: &Client, name: &str, args: &RoleArgs, role: NodeRol
     let node = resolve::node(client, name).await?;
     let word = show::node::role(role);
     let mut spec = node.spec.clone().unwrap_or_default();
-    if spec.desired_role() == role && node.role() == role {
+    // The leader decides whether the change is allowed, so the status is not required.
+    let status = status(client).await.unwrap_or_default();
+    let mut members = status.members.iter();
+    let is_learner =
+        members.any(|member| member.node_id == node.id && member.role() == Role::Learner);
+    if spec.desired_role() == role && node.role() == role && !is_learner {
         return out::print(&format!("Node {name} is already a {word}."));
     }
 
     spec.set_desired_role(role);
     let verb = if role == NodeRole::Manager { "promote" } else { "demote" };
-    let is_connected_node = own_id(client).await == node.id;
+    let is_connected_node = status.node_id == node.id;
     send(client, &node, spec, verb).await?;
     if args.detach {
         return out::print(&format!("Node {name} is to become a {word}."));
     }
 
-    let success = format!("Node {name} is now a {word}.");
-    let is_done = async |node: &Node| has_role(node, role);
-    match wait_for_node(client, &node.id, args.timeout, is_done).await {
-        Ok(true) => out::print(&success),
-        Ok(false) => {
-            let timeout = human::go_duration(args.timeout);
-            Err(CliError::NotConverged(format!(
-                "node {name} is not a {word} after {timeout}; the change continues in the \
-                 background (`swarmctl node inspect {name}` shows it)"
-            )))
+    let demotes_itself = is_connected_node && role == NodeRole::Worker;
+    let mut wait = Wait::for_work(format!("the change of node {name}")).at_most(args.timeout);
+    let progress = loop {
+        let progress = wait.ask(|| role_progress(client, &node.id, role, demotes_itself)).await?;
+        if progress == RoleProgress::Done || !wait.try_again().await {
+            break progress;
         }
-        // The connected manager has demoted itself, so this error means success.
-        Err(error)
-            if is_connected_node && role == NodeRole::Worker && error.is(Refusal::NoManager) =>
-        {
-            out::print(&success)?;
-            out::note(
-                "This machine takes no commands from now on: run swarmctl on a manager, or \
-                 promote this node there.",
-            );
+    };
+
+    let timeout = human::go_duration(args.timeout);
+    let late = format!("node {name} is not a {word} after {timeout}");
+    match progress {
+        RoleProgress::Done => {
+            out::print(&format!("Node {name} is now a {word}."))?;
+            if demotes_itself {
+                out::note(
+                    "This machine takes no commands from now on: run swarmctl on a manager, or \
+                     promote this node there.",
+                );
+            }
             Ok(())
         }
-        Err(error) => Err(error),
+        RoleProgress::Pending => Err(CliError::NotConverged(format!(
+            "{late}; the change continues in the background (`swarmctl node inspect {name}` shows \
+             it)"
+        ))),
+        RoleProgress::Learner { address } => Err(CliError::NotConverged(format!(
+            "{late}: it has no vote until it has received the cluster state at {address}\nhint: \
+             check that the other managers reach that address; `swarmctl cluster status` shows \
+             whether they do"
+        ))),
     }
 }
 
-/// Returns the connected manager's node ID, or an empty string on an error.
-async fn own_id(client: &Client) -> String {
-    let request = wire::swarm::v1::StatusRequest {};
-    let status = call("ask for the status", client.cluster().status(request)).await;
-    status.map(|s| s.node_id).unwrap_or_default()
+/// How far a change of a node's role has come.
+#[derive(Debug, PartialEq, Eq)]
+enum RoleProgress {
+    Pending,
+    /// The node has joined the managers, but does not count toward their quorum yet.
+    Learner {
+        address: String,
+    },
+    Done,
 }
 
-/// Waits until a node satisfies `is_wanted`. Returns `false` on a timeout.
-async fn wait_for_node(
+async fn role_progress(
     client: &Client,
     id: &str,
-    timeout: Duration,
-    is_wanted: impl AsyncFn(&Node) -> bool,
-) -> Result<bool> {
-    let began = Instant::now();
-    while began.elapsed() < timeout {
-        let request = api::GetNodeRequest { node_id: id.to_owned() };
-        // Requests fail briefly during a leader change.
-        match call("look at the node", client.control().get_node(request)).await {
-            Ok(answer) => match &answer.node {
-                Some(node) if is_wanted(node).await => return Ok(true),
-                _ => {}
-            },
-            Err(error) if error.is_transient() => {}
-            Err(error) => return Err(error),
+    role: NodeRole,
+    demotes_itself: bool,
+) -> Result<RoleProgress> {
+    let node = match get_node(client, id).await {
+        Err(error) if demotes_itself && error.is(Refusal::NoManager) => {
+            return Ok(RoleProgress::Done);
         }
-        sleep(POLL).await;
+        node => node?,
+    };
+    if !has_role(&node, role) {
+        return Ok(RoleProgress::Pending);
     }
-    Ok(false)
+    if role == NodeRole::Worker {
+        return Ok(RoleProgress::Done);
+    }
+
+    // A follower may not know the new member yet.
+    Ok(match member(client, id).await? {
+        None => RoleProgress::Pending,
+        Some(member) if member.role() == Role::Learner => {
+            RoleProgress::Learner { address: member.addr }
+        }
+        Some(_) => RoleProgress::Done,
+    })
+}
+
+async fn get_node(client: &Client, id: &str) -> Result<Node> {
+    let request = api::GetNodeRequest { node_id: id.to_owned() };
+    let answer = call("look at the node", client.control().get_node(request)).await?;
+    answer.node.ok_or_else(|| CliError::NoSuch { kind: "node", wanted: id.to_owned() })
+}
+
+async fn status(client: &Client) -> Result<StatusResponse> {
+    call("ask for the status", client.cluster().status(StatusRequest {})).await
+}
+
+/// Returns the raft member of a node, as the connected manager knows it.
+async fn member(client: &Client, node_id: &str) -> Result<Option<Member>> {
+    Ok(status(client).await?.members.into_iter().find(|member| member.node_id == node_id))
 }
 
 /// Rotates the certificates of nodes, and waits for the new ones.
@@ -198,9 +235,12 @@ async fn rotate_one(client: &Client, name: &str, args: &RoleArgs) -> Result<()> 
     if args.detach {
         return out::print(&format!("Node {name} is to get a new certificate."));
     }
-    let is_new = async |node: &Node| chain(node) != old;
-    if wait_for_node(client, &node.id, args.timeout, is_new).await? {
-        return out::print(&format!("Node {name} has a new certificate."));
+
+    let mut wait = Wait::for_work("the rotation").at_most(args.timeout);
+    while wait.try_again().await {
+        if chain(&wait.ask(|| get_node(client, &node.id)).await?) != old {
+            return out::print(&format!("Node {name} has a new certificate."));
+        }
     }
     let timeout = human::go_duration(args.timeout);
     Err(CliError::NotConverged(format!(

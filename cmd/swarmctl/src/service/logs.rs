@@ -9,7 +9,7 @@ mod replaced;
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
 use std::pin::Pin;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use docker_json::lines::{Assembler, Line};
@@ -29,12 +29,7 @@ use crate::error::{CliError, Result};
 use crate::out::{self, escape, human};
 use crate::resolve::{self, Named, ServiceOrTask};
 use crate::times::{Since, since};
-
-/// How long `--follow` retries a broken stream. This is far longer than an election takes.
-const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The delay before resuming a broken stream.
-const RESUME_DELAY: Duration = Duration::from_millis(200);
+use crate::wait::Wait;
 
 /// After this time without output, `--follow` checks whether the tasks have ended.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -307,7 +302,7 @@ struct LogReader<'a> {
 impl LogReader<'_> {
     /// Reads to the end. With `--follow`, resumes a broken stream where it ended.
     async fn read_to_end(&mut self) -> Result<(), StreamError> {
-        let mut failing_since: Option<Instant> = None;
+        let mut wait = Wait::begin();
         loop {
             let seen_before = self.seen.count();
             let was_following = self.follows;
@@ -319,7 +314,7 @@ impl LogReader<'_> {
                 continue;
             }
             if self.seen.count() > seen_before {
-                failing_since = None;
+                wait.note_answer();
             }
             let why = match ended {
                 Err(StreamError::Status(status))
@@ -333,12 +328,11 @@ impl LogReader<'_> {
                 }
                 ended => return ended,
             };
-            let since = *failing_since.get_or_insert_with(Instant::now);
-            if since.elapsed() > RESUME_TIMEOUT {
+            let broken = CliError::call(ATTEMPT, &Status::unavailable(why.message()));
+            if wait.outlast(broken).await.is_err() {
                 return Err(StreamError::Status(why));
             }
             self.seen.interrupted();
-            tokio::time::sleep(RESUME_DELAY).await;
             // The daemon on this machine may have been restarted.
             if let Ok(client) = self.client.reconnect().await {
                 self.client = client;

@@ -26,7 +26,7 @@ pub(crate) async fn run(client: &Client, args: &RollbackArgs) -> Result<()> {
     let updated = send(client, Update::rollback(&service)).await?;
     let target = Target::of(&updated);
     out::print(&target.name)?;
-    let given = args.members.give(client, Scope::Service, &target.id).await?;
+    let given = args.members.give_after_change(client, Scope::Service, &target.id).await?;
     let result = wait::converge(client, vec![target], &args.wait).await;
     note_snapshots(client, &updated, &args.wait).await;
     given.end(client, args.wait.detach, result).await

@@ -96,7 +96,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     let target = Target::of(&updated);
 
     out::print(&target.name)?;
-    let given = args.member_sets.give(client, Scope::Service, &target.id).await?;
+    let given = args.member_sets.give_after_change(client, Scope::Service, &target.id).await?;
     let result = change::follow(client, vec![target], &args.wait).await;
     change::note_snapshots(client, &updated, &args.wait).await;
     given.end(client, args.wait.detach, result).await

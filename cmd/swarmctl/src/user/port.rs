@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use monitoring::observed;
-use tokio::time::{Instant, sleep};
 use types::level;
 use types::user_port::{self, UserPort};
 use wire::api;
@@ -14,10 +13,10 @@ use crate::client::{Client, call, retry_on_conflict};
 use crate::cluster::current_cluster;
 use crate::error::{CliError, Result};
 use crate::out;
+use crate::wait::Wait;
 
 /// How long to wait for the managers to report on the port. They poll each other every 2 seconds.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
-const POLL_PERIOD: Duration = Duration::from_millis(200);
 
 async fn status(client: &Client) -> Result<StatusResponse> {
     let mut cluster = client.cluster();
@@ -90,12 +89,11 @@ pub(crate) async fn wait_until_open(client: &Client, setting: UserPort) {
             || (member.user_addresses.iter()).any(|open| open.ends_with(&port))
             || (member.observed.iter()).any(|problem| problem.message.contains(&failure))
     };
-    let deadline = Instant::now() + OPEN_TIMEOUT;
+    let mut wait = Wait::begin().at_most(OPEN_TIMEOUT);
     while let Ok(status) = status(client).await {
-        if status.members.iter().all(has_reported) || Instant::now() >= deadline {
+        if status.members.iter().all(has_reported) || !wait.try_again().await {
             return connection_notes(&status).iter().for_each(|l| out::note_with_hints(l));
         }
-        sleep(POLL_PERIOD).await;
     }
 }
 

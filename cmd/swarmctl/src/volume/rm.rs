@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use manager_client::replication;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Response, Status as CallStatus};
 use wire::swarm::v1::volume_location::Status;
 use wire::swarm::v1::{ReleaseVolumeRequest, VolumeLocation};
@@ -19,12 +19,13 @@ use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::inspect::combine_errors;
 use crate::volume::names;
+use crate::wait::Wait;
 
 /// How long to retry deleting a volume that is in use. The containers of a removed service still
 /// exist for a short time after they have stopped.
 const IN_USE_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// The pause between those attempts doubles. The first one is usually enough.
+/// The pause between those attempts grows. The first one is usually enough.
 const IN_USE_PAUSE_MIN: Duration = Duration::from_millis(15);
 const IN_USE_PAUSE_MAX: Duration = Duration::from_millis(250);
 
@@ -224,16 +225,15 @@ async fn delete_when_unused(
     name: &str,
     at: &VolumeLocation,
 ) -> Result<Result<(), NotDeleted>> {
-    let until = Instant::now() + IN_USE_TIME_MAX;
-    let mut pause = IN_USE_PAUSE_MIN;
+    let mut wait =
+        Wait::begin().every(IN_USE_PAUSE_MIN).slowing_to(IN_USE_PAUSE_MAX).at_most(IN_USE_TIME_MAX);
     loop {
         match Box::pin(delete_patiently(client, attempt, name, at)).await? {
-            Err(refusal) if refusal.is_in_use && Instant::now() < until => {
+            Err(refusal) if refusal.is_in_use && !wait.is_over() => {
                 // If this fails or is not allowed, the next refusal names the containers.
                 let _best_effort =
                     call(attempt, engine::remove_ended_tasks(client, name, at)).await;
-                sleep(pause).await;
-                pause = IN_USE_PAUSE_MAX.min(2 * pause);
+                wait.pause().await;
             }
             answer => return Ok(answer),
         }
@@ -277,7 +277,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_deletion_may_take_much_longer_than_a_call_but_not_forever() {
         let taking = |time| async move {
-            sleep(time).await;
+            tokio::time::sleep(time).await;
             Ok(Response::new(()))
         };
 

@@ -6,7 +6,7 @@ use anyhow::Context;
 use manager_client::client::{Client, call};
 use manager_client::error::CliError;
 use manager_client::list;
-use manager_client::wait::{self, ProgressReport};
+use manager_client::wait::{self, ProgressReport, Wait};
 use tokio::sync::mpsc;
 use wire::api;
 
@@ -64,7 +64,7 @@ pub(super) async fn deploy(nodes: &Nodes, args: &DevArgs) -> anyhow::Result<Demo
         let id = across_elections(async || find_or_create(&client, &args.image).await).await?;
         let (sender, reports) = mpsc::channel(1);
         // The reader ends at its first report after `show_progress` has returned.
-        tokio::spawn(wait::watch_service(client.clone(), id, 0, sender));
+        tokio::spawn(wait::watch_service(client.clone(), id, 0, sender, Wait::begin().endless()));
         show_progress(reports, &mut blocked).await
     };
     match tokio::time::timeout(Duration::from_secs(args.timeout), Box::pin(converge)).await {

@@ -9,8 +9,9 @@ use std::time::Duration;
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::node_engine::{self, EngineResponse};
+use manager_client::wait::Wait;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Status};
 use types::{Capability, Labels};
 use wire::swarm::v1::{Header, PinVolumeRequest, ReleaseVolumeRequest};
@@ -23,7 +24,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// How long a node may take to report a new volume, or to let go of an old one.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
-const SETTLE_POLL_PERIOD: Duration = Duration::from_millis(250);
 
 /// Where the data of a volume is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -165,12 +165,10 @@ impl<'a> Node<'a> {
         };
 
         let attempt = format!("pin volume {}", adoption.volume);
-        let began = Instant::now();
+        let mut wait = Wait::begin().at_most(SETTLE_TIMEOUT);
         loop {
             match call(&attempt, self.client.volumes().pin(request.clone())).await {
-                Err(error) if is_refusal(&error) && began.elapsed() < SETTLE_TIMEOUT => {
-                    sleep(SETTLE_POLL_PERIOD).await
-                }
+                Err(error) if is_refusal(&error) && !wait.is_over() => wait.pause().await,
                 pinned => return pinned.map(drop),
             }
         }
@@ -206,13 +204,12 @@ impl<'a> Node<'a> {
         let attempt = format!("remove volume {name}");
         let path = format!("volumes/{name}");
 
-        let began = Instant::now();
+        let mut wait = Wait::begin().at_most(SETTLE_TIMEOUT);
         // The containers of a removed service exist for a short time after they have stopped.
         while let Err(error) = self.ask(&attempt, ("DELETE", &path), None).await {
-            if began.elapsed() > SETTLE_TIMEOUT {
+            if !wait.try_again().await {
                 return Err(error);
             }
-            sleep(SETTLE_POLL_PERIOD).await;
         }
 
         let request = ReleaseVolumeRequest {

@@ -14,9 +14,10 @@ use compose::Dialect;
 use futures_util::StreamExt;
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
+use manager_client::wait::Wait;
 use manager_client::{list, node_engine, out};
 use serde_json::json;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use types::host_path::probe::{self, Content};
 use types::{Capability, Node, NodeId, NodeState};
 
@@ -33,7 +34,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long nodes may take to report new records. They report every five seconds.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
-const REPORT_POLL_PERIOD: Duration = Duration::from_millis(250);
 
 /// Asks the nodes, prints warnings, and returns the copies to [`record`]. Nothing is changed.
 pub(crate) async fn survey(client: &Client, plan: &Plan) -> Result<Vec<Record>> {
@@ -110,9 +110,9 @@ pub(crate) async fn record(client: &Client, records: &[Record]) -> Result<()> {
     }
 
     let mut unreported: Vec<_> = records.iter().collect();
-    let began = tokio::time::Instant::now();
+    let mut wait = Wait::begin().at_most(REPORT_TIMEOUT);
     while let Some(first) = unreported.first() {
-        if began.elapsed() > REPORT_TIMEOUT {
+        if !wait.try_again().await {
             return Err(CliError::Failed(format!(
                 "node {} has not reported its copy of {}, so no service was changed\nhint: deploy \
                  again",
@@ -120,8 +120,7 @@ pub(crate) async fn record(client: &Client, records: &[Record]) -> Result<()> {
             )));
         }
 
-        sleep(REPORT_POLL_PERIOD).await;
-        let volumes = Volumes::list(client).await?.0;
+        let volumes = wait.ask(|| Volumes::list(client)).await?.0;
         unreported.retain(|record| !record.is_in(&volumes));
     }
     Ok(())

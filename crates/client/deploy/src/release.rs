@@ -6,6 +6,7 @@ mod lease;
 mod lines;
 mod renames;
 mod revision;
+mod unanswered;
 
 use manager_client::client::{Client, call, retry_on_conflict};
 use manager_client::error::{CliError, Result};
@@ -190,7 +191,9 @@ impl Plan {
             }
         }
 
-        let release = call("deploy the stack", client.releases().start(request)).await?;
+        let send =
+            || async { call("deploy the stack", client.releases().start(request.clone())).await };
+        let release = unanswered::start(&request, wait.timeout, send).await?;
         Ok(Some((release, steps)))
     }
 

@@ -10,19 +10,16 @@ use manager_client::error::{CliError, Result};
 use manager_client::out::inspect::combine_errors;
 use manager_client::resolve::Named;
 use manager_client::secret_config::Kind;
-use manager_client::wait::{WaitArgs, removal};
+use manager_client::wait::{Wait, WaitArgs, removal};
 use manager_client::{list, network, out, service};
 use rpc::Refusal;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use wire::api;
 
 use crate::sequence::joined;
 
 /// How long to retry removing a network that stopping tasks still use.
 const NETWORK_TIME_MAX: Duration = Duration::from_secs(30);
-
-/// The delay between attempts to remove a network.
-const NETWORK_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The services of a stack, or those of all stacks, without the jobs of one-off commands.
 ///
@@ -187,11 +184,11 @@ pub async fn remove(client: &Client, stack: &str, wait: &WaitArgs) -> Result<()>
 
 /// Removes a network. Retries for up to [`NETWORK_TIME_MAX`] while stopping tasks still use it.
 async fn remove_network(client: &Client, name: &str) -> Result<()> {
-    let until = Instant::now() + NETWORK_TIME_MAX;
+    let mut wait = Wait::begin().at_most(NETWORK_TIME_MAX);
     loop {
         match network::remove(client, name).await {
-            Err(error) if error.is(Refusal::StillInUse) && Instant::now() < until => {
-                sleep(NETWORK_RETRY_PAUSE).await;
+            Err(error) if error.is(Refusal::StillInUse) && !wait.is_over() => {
+                wait.pause().await;
             }
             done => return done,
         }

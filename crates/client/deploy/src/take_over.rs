@@ -15,10 +15,10 @@ use futures_util::future::join_all;
 use manager_client::client::{CALL_TIMEOUT, Client};
 use manager_client::error::{CliError, Result};
 use manager_client::resolve::Named;
-use manager_client::wait::WaitArgs;
+use manager_client::wait::{Wait, WaitArgs};
 use manager_client::{list, out, service};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use types::NodeState;
 use types::replication::Replication;
 use wire::swarm::v1::volume_location::Status;
@@ -411,12 +411,11 @@ impl<'a> TakeOver<'a> {
         if !old.is_running {
             return Ok(());
         }
-        let began = Instant::now();
+        let mut wait = Wait::begin().every(Duration::from_secs(1)).at_most(START_TIMEOUT);
         while let Err(error) = self.control(old, "start", None).await {
-            if began.elapsed() > START_TIMEOUT {
+            if !wait.try_again().await {
                 return Err(error);
             }
-            sleep(Duration::from_secs(1)).await;
         }
         out::note(&format!("started container {}", old.name));
         Ok(())

@@ -172,10 +172,15 @@ impl Client {
     /// Opens a new connection to the same manager.
     ///
     /// # Errors
-    /// Fails if the manager is unreachable.
+    /// Fails with a transient error if the manager is unreachable, because it may be restarting.
     pub async fn reconnect(&self) -> Result<Self> {
         match &self.socket {
-            Some(socket) => Self::connect(socket).await,
+            Some(socket) => Self::connect(socket).await.map_err(|error| CliError::Call {
+                attempt: "reconnect".to_owned(),
+                why: error.to_string(),
+                code: Code::Unavailable,
+                refusal: None,
+            }),
             // Reuse the channel, because a login may prompt for a password. It reconnects if it
             // breaks.
             None => Ok(self.clone()),

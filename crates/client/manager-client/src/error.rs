@@ -84,6 +84,11 @@ impl CliError {
         }
     }
 
+    /// Creates the error for a stream that the manager has ended early, as it does when it stops.
+    pub fn stream_ended(attempt: &str) -> Self {
+        Self::call(attempt, &Status::unavailable("the manager ended the stream"))
+    }
+
     /// Adds a hint to a call that was refused with this code.
     #[must_use]
     pub fn with_hint(mut self, refused: Code, hint: &str) -> Self {
@@ -132,6 +137,11 @@ impl CliError {
             return false;
         };
         matches!(code, Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
+    }
+
+    /// Whether the cluster may have carried out the call, although no answer says so.
+    pub fn is_in_doubt(&self) -> bool {
+        self.is_transient() && !self.is(Refusal::NoQuorum)
     }
 }
 

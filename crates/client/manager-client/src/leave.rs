@@ -6,16 +6,15 @@ use std::time::Duration;
 
 use clap::Args;
 use rpc::Refusal;
-use tokio::time::{Instant, sleep};
 use wire::swarm::v1::StatusRequest;
 
 use crate::client::{self, Client, call};
 use crate::error::{CliError, Result};
 use crate::out;
+use crate::wait::Wait;
 
 /// How long a node that was just demoted may take to become a worker.
 const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
-const POLL: Duration = Duration::from_millis(200);
 
 /// Flags of `leave`.
 #[derive(Debug, Args)]
@@ -35,16 +34,16 @@ pub struct LeaveArgs {
 /// Fails without changing anything if the daemon is not running, or is a manager and `--force` is
 /// absent. Also fails if `swarmd` does, which prints its own error.
 pub async fn run(socket: &Path, args: &LeaveArgs) -> Result<()> {
-    let deadline = Instant::now() + ROLE_CHANGE_TIMEOUT;
+    let mut wait = Wait::begin().at_most(ROLE_CHANGE_TIMEOUT);
     let mut has_notified = false;
     while let Some(obstacle) = check_may_leave(socket, args).await? {
-        if Instant::now() >= deadline || !is_running(&args.state_dir) {
+        if wait.is_over() || !is_running(&args.state_dir) {
             return Err(obstacle);
         }
         if !std::mem::replace(&mut has_notified, true) {
             out::note("waiting for the daemon, which may be changing its role");
         }
-        sleep(POLL).await;
+        wait.pause().await;
     }
     swarmd(&["stop"], &args.state_dir)?;
     if args.force {

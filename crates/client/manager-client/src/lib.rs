@@ -2,7 +2,7 @@
 //!
 //! - [`client`], [`endpoint`], [`ssh`], [`https`]: connections. [`error`]: errors and exit codes.
 //! - [`resolve`]: finding an object by name or ID. [`list`]: listing objects.
-//! - [`check`]: dry runs. [`wait`]: waiting for convergence.
+//! - [`check`]: dry runs. [`wait`]: all waiting.
 //! - [`input`], [`out`]: input files, standard output and standard error.
 //! - [`service`], [`network`], [`secret_config`]: creating and removing objects.
 //! - [`pin`]: resolving tags to digests. [`registry`]: registry credentials.

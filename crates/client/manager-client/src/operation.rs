@@ -1,8 +1,5 @@
 //! Follows backups, restores and other operations on volumes.
 
-use std::time::Duration;
-
-use tokio::time::{Instant, sleep};
 use types::generation::is_same_claim;
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{
@@ -11,11 +8,7 @@ use wire::swarm::v1::{
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
-
-const POLL_PERIOD: Duration = Duration::from_millis(250);
-
-/// How long the managers may be unavailable before a caller stops waiting.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::wait::Wait;
 
 /// Returns one operation, or all operations if `id` is empty.
 ///
@@ -116,7 +109,7 @@ pub async fn follow(
     mut status: OperationStatus,
     mut observe: impl FnMut(&OperationStatus),
 ) -> Result<OperationStatus> {
-    let mut last_contact = Instant::now();
+    let mut wait = Wait::for_work(format!("operation {}", status.id));
     loop {
         observe(&status);
         match status.phase() {
@@ -125,21 +118,11 @@ pub async fn follow(
                 let why = status.outcome.unwrap_or_default().message;
                 return Err(CliError::Failed(format!("cannot {attempt}: {why}")));
             }
-            _ => sleep(POLL_PERIOD).await,
+            _ => wait.pause().await,
         }
 
-        match list(client, &status.id).await {
-            Ok(mut found) => {
-                status = found.pop().unwrap_or(status);
-                last_contact = Instant::now();
-            }
-            Err(error) if error.is_transient() && last_contact.elapsed() < OUTAGE_TIMEOUT => {}
-            Err(error) if error.is_transient() => {
-                let text = format!("{error}; operation {} continues", status.id);
-                return Err(CliError::NotConverged(text));
-            }
-            Err(error) => return Err(error),
-        }
+        let mut found = wait.ask(|| list(client, &status.id)).await?;
+        status = found.pop().unwrap_or(status);
     }
 }
 

@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
 use types::replication::ReplicationState;
 use wire::swarm::v1::{
     DiskState, ListMirrorsRequest, LocalVolume, MemberStage, MirrorCopy, MirrorMember, MirrorStatus,
@@ -13,14 +12,10 @@ use wire::swarm::v1::{
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
+use crate::wait::Wait;
 
 /// The state in which both copies are current.
 pub const REPLICATED: &str = ReplicationState::Replicated.name();
-
-const POLL_PERIOD: Duration = Duration::from_millis(250);
-
-/// How long the managers may be unavailable before a caller stops waiting.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the groups of replicated volumes, or only that of `volume` unless it is empty. A leader
 /// that is too old for them has none.
@@ -44,21 +39,12 @@ pub async fn follow<T>(
     volume: &str,
     mut judge: impl FnMut(Vec<MirrorStatus>) -> Option<Result<T>>,
 ) -> Result<T> {
-    let mut last_contact = Instant::now();
+    let mut wait = Wait::for_work("what was requested");
     loop {
-        match list(client, volume).await {
-            Ok(groups) => match judge(groups) {
-                Some(result) => return result,
-                None => last_contact = Instant::now(),
-            },
-            Err(error) if error.is_transient() && last_contact.elapsed() < OUTAGE_TIMEOUT => {}
-            Err(error) if error.is_transient() => {
-                let text = format!("{error}; what was requested continues");
-                return Err(CliError::NotConverged(text));
-            }
-            Err(error) => return Err(error),
+        if let Some(result) = judge(wait.ask(|| list(client, volume)).await?) {
+            return result;
         }
-        sleep(POLL_PERIOD).await;
+        wait.pause().await;
     }
 }
 

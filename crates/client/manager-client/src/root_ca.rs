@@ -1,28 +1,20 @@
 //! Parses the root CA flags, and reports the progress of a CA rotation.
 
 use std::path::Path;
-use std::time::Duration;
 
 use docker_cli::parse::keyed;
 use pki::rotation::{Goal, Phase, RotationBlocker};
-use tokio::time::{Instant, sleep};
 use types::cluster::RootCa;
 use types::{Node, NodeState};
 use wire::api;
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
-use crate::wait::WaitArgs;
+use crate::wait::{Wait, WaitArgs};
 use crate::{input, list, out};
-
-/// The minimum polling interval.
-const PERIOD: Duration = Duration::from_millis(200);
 
 /// The maximum number of nodes that a progress report lists.
 const NAMED_MAX: usize = 10;
-
-/// How long the cluster may be unavailable before the wait fails.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads the file that a flag names. Returns no bytes if the flag is absent.
 ///
@@ -131,34 +123,27 @@ pub async fn show(client: &Client) -> Result<()> {
 /// # Errors
 /// Fails if the rotation is rolled back to `outgoing`, the timeout expires, or a request fails.
 pub async fn follow(client: &Client, args: &WaitArgs, outgoing: Option<&[u8]>) -> Result<()> {
-    let start = Instant::now();
-    let mut last_contact = Instant::now();
+    let mut wait = Wait::for_work("the rotation").at_most(args.timeout).sparing_the_leader();
     let mut last_progress = String::new();
 
     loop {
-        let polled_at = Instant::now();
-        match poll(client).await {
-            Ok((root, None)) if outgoing.is_some_and(|old| old.trim_ascii() == root.as_bytes()) => {
+        match wait.ask(|| poll(client)).await? {
+            (root, None) if outgoing.is_some_and(|old| old.trim_ascii() == root.as_bytes()) => {
                 return Err(CliError::Failed("the rotation was taken back".into()));
             }
-            Ok((_, None)) if args.quiet => return Ok(()),
-            Ok((root, None)) => return out::print(&root),
-            Ok((_, Some(progress))) => {
+            (_, None) if args.quiet => return Ok(()),
+            (root, None) => return out::print(&root),
+            (_, Some(progress)) => {
                 if progress != last_progress && !args.quiet {
                     progress.lines().for_each(out::note);
                 }
-                last_contact = Instant::now();
                 last_progress = progress;
             }
-            Err(error) if error.is_transient() && last_contact.elapsed() < OUTAGE_TIMEOUT => {}
-            Err(error) => return Err(error),
         }
 
-        if args.timeout.is_some_and(|limit| start.elapsed() >= limit) {
+        if !wait.try_again().await {
             let last_progress = last_progress.replace("\n ", ";");
             return Err(CliError::NotConverged(format!("the rotation continues: {last_progress}")));
         }
-        // Poll a large cluster less often.
-        sleep(PERIOD.max(polled_at.elapsed() * 4).min(PERIOD * 25)).await;
     }
 }

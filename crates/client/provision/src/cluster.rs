@@ -6,7 +6,7 @@ use manager_client::client::{Client, call, retry_on_conflict};
 use manager_client::error::{CliError, Result};
 use manager_client::list;
 use manager_client::resolve::{self, Named};
-use tokio::time::{Instant, sleep};
+use manager_client::wait::Wait;
 use types::conditions::NodeConditions;
 use wire::api::node_status::State;
 use wire::api::{self, Node, NodeSpec};
@@ -17,7 +17,6 @@ use crate::failed;
 
 /// How long the cluster may take to show a change that a machine has made.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL: Duration = Duration::from_millis(200);
 
 /// The status, as the connected manager sees it.
 pub(crate) async fn status(client: &Client) -> Result<StatusResponse> {
@@ -86,19 +85,20 @@ pub(crate) async fn poll_until<T>(
     what: &str,
     poll: impl AsyncFn() -> Result<Option<T>>,
 ) -> Result<T> {
-    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    let mut wait = Wait::for_work("the change").at_most(SETTLE_TIMEOUT);
     loop {
-        let last = match poll().await {
-            Ok(Some(found)) => return Ok(found),
-            Ok(None) => String::new(),
-            Err(error) if error.is_transient() => format!(": {error}"),
-            Err(error) => return Err(error),
-        };
-        if Instant::now() > deadline {
-            let text = format!("timed out waiting for {what}{last}");
-            return Err(CliError::NotConverged(text));
+        let found = wait.ask(|| poll()).await.map_err(|error| match error {
+            CliError::NotConverged(why) => {
+                CliError::NotConverged(format!("timed out waiting for {what}: {why}"))
+            }
+            error => error,
+        })?;
+        if let Some(found) = found {
+            return Ok(found);
         }
-        sleep(POLL).await;
+        if !wait.try_again().await {
+            return Err(CliError::NotConverged(format!("timed out waiting for {what}")));
+        }
     }
 }
 

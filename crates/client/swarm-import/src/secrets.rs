@@ -8,8 +8,8 @@ use std::time::Duration;
 use http::Method;
 use manager_client::error::{CliError, Result};
 use manager_client::out;
+use manager_client::wait::Wait;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
 use wire::swarm::v1::proposed_change::Change;
 
 use crate::ImportArgs;
@@ -129,15 +129,15 @@ impl<'a> Secrets<'a> {
     }
 
     async fn wait_for_helper(&self, service: &str) -> Result<BTreeMap<String, Vec<Location>>> {
-        let deadline = Instant::now() + START_TIMEOUT;
+        let mut wait = Wait::begin().every(POLL_INTERVAL).at_most(START_TIMEOUT);
         loop {
             let tasks = self.source.tasks("service", service).await?;
             let status = tasks.first().map_or(&Value::Null, |task| &task["Status"]);
             let why = match (text(&status["State"]), text(&status["Err"])) {
                 ("running", _) => return Ok(locations(&tasks)),
                 ("complete", _) => "it ended at once",
-                (_, "") if Instant::now() < deadline => {
-                    sleep(POLL_INTERVAL).await;
+                (_, "") if !wait.is_over() => {
+                    wait.pause().await;
                     continue;
                 }
                 (_, "") => "it did not start in time",
@@ -177,13 +177,13 @@ impl<'a> Secrets<'a> {
         let start = format!("{exec}/start");
         let attached = json!({"Detach": false});
         let frames = self.source.bytes(Method::POST, &start, &attached).await?;
-        let deadline = Instant::now() + EXIT_TIMEOUT;
+        let mut wait = Wait::begin().every(POLL_INTERVAL).at_most(EXIT_TIMEOUT);
         let code = loop {
             let state = self.source.get(&format!("{exec}/json")).await?;
-            if state["Running"] != true || Instant::now() > deadline {
+            if state["Running"] != true || wait.is_over() {
                 break state["ExitCode"].as_i64().filter(|_| state["Running"] != true);
             }
-            sleep(POLL_INTERVAL).await;
+            wait.pause().await;
         };
         // The error must not include the output, which may be part of the value.
         stdout(&frames).filter(|_| code == Some(0)).ok_or_else(|| {

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use types::one_off::LEASE;
 use wire::api::list_tasks_request::Filters;
@@ -19,7 +18,7 @@ use crate::compose::replicas::state;
 use crate::error::{CliError, Result};
 use crate::exec::{Channel, Stdio, terminal};
 use crate::resolve::Named;
-use crate::wait::{WaitArgs, removal};
+use crate::wait::{Wait, WaitArgs, removal};
 use crate::{list, out};
 
 const RENEWAL_PERIOD: Duration = Duration::from_secs(5);
@@ -77,7 +76,7 @@ impl<'a> Job<'a> {
         // Show what the command prints while it stops. A second signal leaves it to the cluster.
         let stopped = async {
             self.remove().await;
-            sleep(POLL_MAX).await;
+            Wait::begin().every(POLL_MAX).pause().await;
         };
         let shown = async {
             let _interrupted = following.await;
@@ -142,7 +141,7 @@ impl<'a> Job<'a> {
     /// Attaches to the task, and retries for as long as a lease lasts. Returns `None` if the task
     /// has ended.
     async fn connect(&self, task: &Task, tty: bool) -> Result<Option<Channel>> {
-        let deadline = Instant::now() + LEASE;
+        let mut wait = Wait::for_work("the command").every(POLL_MAX).at_most(LEASE);
         let attempt = format!("attach to {}", self.service.name());
         loop {
             let first = Input::Attach(AttachTask {
@@ -165,8 +164,9 @@ impl<'a> Job<'a> {
                     )));
                 }
                 Ok(None) => return Err(removed()),
-                _ if Instant::now() >= deadline => return Err(error),
-                _ => sleep(POLL_MAX).await,
+                Err(unanswered) if unanswered.is_transient() => wait.outlast(unanswered).await?,
+                _ if wait.is_over() => return Err(error),
+                _ => wait.pause().await,
             }
         }
     }
@@ -178,37 +178,28 @@ impl<'a> Job<'a> {
 
     /// Waits until the task has reached or passed a state, and shows what it waits for.
     async fn wait_for(&self, goal: TaskState) -> Result<Task> {
-        let began = Instant::now();
-        let mut pause = POLL_MIN;
-        let mut last_answer = began;
+        let mut wait = Wait::for_work("the command").every(POLL_MIN).slowing_to(POLL_MAX);
         let mut last_obstacle = String::new();
         let mut was_seen = false;
 
         loop {
-            match self.task().await {
-                Ok(Some(task)) if state(&task) >= goal => return Ok(task),
-                Ok(Some(task)) => {
-                    last_answer = Instant::now();
+            match wait.ask(|| self.task()).await? {
+                Some(task) if state(&task) >= goal => return Ok(task),
+                Some(task) => {
                     was_seen = true;
 
-                    let why = obstacle(&task, began.elapsed())?;
+                    let why = obstacle(&task, wait.elapsed())?;
                     if why != last_obstacle && !why.is_empty() && !self.quiet {
                         out::note(&format!("{}: {why}", self.service.name()));
                     }
                     last_obstacle = why;
                 }
-                Ok(None) if was_seen || goal > TaskState::Running || began.elapsed() > LEASE => {
+                None if was_seen || goal > TaskState::Running || wait.elapsed() > LEASE => {
                     return Err(removed());
                 }
-                Ok(None) => {}
-                Err(error) if !error.is_transient() || last_answer.elapsed() > LEASE => {
-                    return Err(error);
-                }
-                Err(_) => {}
+                None => {}
             }
-
-            sleep(pause).await;
-            pause = POLL_MAX.min(pause + pause / 2);
+            wait.pause().await;
         }
     }
 
@@ -231,8 +222,9 @@ impl<'a> Job<'a> {
 
 /// Renews the lease of a job until the future is dropped. The next renewal makes up for a failure.
 async fn renew(client: Client, service_id: String) {
+    let mut wait = Wait::begin().every(RENEWAL_PERIOD);
     loop {
-        sleep(RENEWAL_PERIOD).await;
+        wait.pause().await;
         let service_id = service_id.clone();
         let request = RenewLeaseRequest { service_id };
         let _failed = call("renew the lease", client.exec().renew(request)).await;

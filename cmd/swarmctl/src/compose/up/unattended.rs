@@ -43,7 +43,9 @@ impl Unattended {
         if let Some((_, losses)) = text.split_once(&format!("{HELD_REFUSAL}: ")) {
             return Outcome::Held(Hold::Losses, losses.to_owned());
         }
-        if error.is_transient() { Outcome::Waiting(text) } else { Outcome::Failed(text) }
+        // This deploy has no timeout, so only an outage ends a wait early.
+        let is_outage = error.is_transient() || matches!(error, CliError::NotConverged(_));
+        if is_outage { Outcome::Waiting(text) } else { Outcome::Failed(text) }
     }
 
     pub(super) fn rendered(&self) -> String {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use manager_client::list;
 use manager_client::recovery::abandon;
-use tokio::time::{Instant, sleep};
 use wire::api::node_status::State;
 
 use super::{Choices, Planned, carry_out, confirm, show};
@@ -15,6 +14,7 @@ use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::inspect::combine_errors;
 use crate::volume::backup::volumes::warn_of_unknown;
+use crate::wait::Wait;
 
 /// How long a node that has only just started may take to report that it can hold volumes.
 const REPORT_TIME: Duration = Duration::from_secs(10);
@@ -31,11 +31,10 @@ pub(crate) async fn run(client: &Client, choices: &Choices) -> Result<()> {
         ));
     };
 
-    let deadline = Instant::now() + REPORT_TIME;
+    let mut wait = Wait::begin().every(POLL_PERIOD).at_most(REPORT_TIME);
     for planned in &mut lost {
         Box::pin(planned.search_targets(client)).await?;
-        while planned.has_problems() && Instant::now() < deadline {
-            sleep(POLL_PERIOD).await;
+        while planned.has_problems() && wait.try_again().await {
             planned.ask_again(client).await?;
         }
         out::note(&format!("lost node {}:", planned.plan.hostname));

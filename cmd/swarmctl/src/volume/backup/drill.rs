@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
 use types::Timestamp;
 use types::copies::{DrillPhase, Verdict};
 use wire::swarm::v1::{DrillStatus, ListDrillsRequest, StartDrillRequest};
@@ -11,11 +10,9 @@ use crate::client::{Client, call};
 use crate::compose::previews::explain;
 use crate::error::{CliError, Result};
 use crate::out::{self, human};
+use crate::wait::Wait;
 
 const POLL_PERIOD: Duration = Duration::from_millis(500);
-
-/// How long the command waits for a leader. The drill continues without it.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn fetch(client: &Client) -> Result<Vec<DrillStatus>> {
     let listed = call("list the drills", client.copies().list_drills(ListDrillsRequest {})).await;
@@ -56,24 +53,15 @@ pub(super) async fn run(client: &Client, project: String, detach: bool) -> Resul
 
 async fn follow(client: &Client, mut drill: DrillStatus) -> Result<DrillStatus> {
     let mut shown = String::new();
-    let mut last_contact = Instant::now();
+    let mut wait = Wait::for_work("the drill").every(POLL_PERIOD);
     while drill.phase != DrillPhase::Ended.name() {
         if drill.phase != shown {
             out::note(&format!("drill {}: {}", drill.number, drill.phase));
             shown.clone_from(&drill.phase);
         }
-        sleep(POLL_PERIOD).await;
+        wait.pause().await;
 
-        let all = match fetch(client).await {
-            Ok(all) => all,
-            Err(error) if !error.is_transient() => return Err(error),
-            Err(_) if last_contact.elapsed() < OUTAGE_TIMEOUT => continue,
-            Err(error) => {
-                return Err(CliError::NotConverged(format!("{error}; the drill continues")));
-            }
-        };
-        last_contact = Instant::now();
-
+        let all = wait.ask(|| fetch(client)).await?;
         let is_same =
             |one: &DrillStatus| one.project == drill.project && one.number == drill.number;
         match all.into_iter().find(is_same) {

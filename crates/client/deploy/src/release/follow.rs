@@ -6,8 +6,7 @@ use std::time::Duration;
 use manager_client::client::{Client, call, map_transport_error};
 use manager_client::error::{CliError, Result};
 use manager_client::out;
-use manager_client::wait::{WaitArgs, crash_loop_advice, interrupted_message, snapshot};
-use tokio::time::{Instant, sleep};
+use manager_client::wait::{Wait, WaitArgs, crash_loop_advice, interrupted_message, snapshot};
 use wire::swarm::v1::{
     Release, ReleaseService, ReleaseServiceState, ReleaseState, WatchReleaseRequest,
 };
@@ -15,17 +14,12 @@ use wire::swarm::v1::{
 use super::lines::{Line, is_pending, is_rejected, take_due};
 use crate::report::may_quote_tasks;
 
-/// The delay before reconnecting to the manager.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
-
-/// How long the manager may be unavailable, for example during an election, before the wait fails.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// Waits until a release has ended, or with `wait.detach` until all its changes have been made.
 /// `lines` has a line for each service, which is printed when the release reaches it.
 ///
 /// # Errors
-/// If the release does not succeed, the timeout expires, or the user interrupts.
+/// If the release does not succeed, the timeout expires, the user interrupts, or the cluster stays
+/// without a leader.
 pub async fn follow(
     client: &Client,
     release: Release,
@@ -36,16 +30,23 @@ pub async fn follow(
         release,
         lines,
         is_detached: wait.detach,
-        last_contact: Instant::now(),
         printed_notes: BTreeSet::new(),
         is_quiet: wait.quiet,
     };
 
-    let timeout = wait.timeout.unwrap_or_default();
-    // Ctrl+C only ends the wait. The state of the release then decides the result.
+    let patience = Wait::for_work(format!("release {}", follower.release.number));
+    let patience = patience.at_most(wait.timeout);
+    // An outage and Ctrl+C only end the wait. The state of the release then decides the result.
+    let mut outage = None;
     let has_timed_out = tokio::select! {
-        ended = Box::pin(follower.run(client)) => ended.map(|()| false)?,
-        () = sleep(timeout), if wait.timeout.is_some() => true,
+        ended = Box::pin(follower.run(client, patience.clone())) => {
+            match ended {
+                Err(error @ CliError::NotConverged(_)) => outage = Some(error),
+                ended => ended?,
+            }
+            false
+        }
+        () = patience.over() => true,
         _ = tokio::signal::ctrl_c() => false,
     };
     if has_timed_out {
@@ -57,26 +58,19 @@ pub async fn follow(
         return Ok(());
     }
 
-    if release.state() != ReleaseState::Deployed && !may_quote_tasks() {
-        return Err(error_without_causes(release));
-    }
-
-    match release.state() {
-        ReleaseState::Deployed => Ok(()),
-        ReleaseState::Deploying => {
-            let timeout = has_timed_out.then_some(timeout);
+    match (release.state(), outage) {
+        (ReleaseState::Deployed, _) => Ok(()),
+        (ReleaseState::Deploying, Some(outage)) => Err(outage),
+        (ReleaseState::Deploying, None) if !may_quote_tasks() => Err(CliError::NotConverged(
+            format!("stopped waiting; the cluster completes release {}", release.number),
+        )),
+        (ReleaseState::Deploying, None) => {
+            let timeout = wait.timeout.filter(|_| has_timed_out);
             Err(CliError::NotConverged(describe_unfinished(client, release, timeout).await))
         }
+        _ if !may_quote_tasks() => Err(error_without_causes(release)),
         _ => Err(CliError::Failed(describe_failure(client, release).await)),
     }
-}
-
-/// Why a stream of reports is no longer read.
-enum WatchEnd {
-    /// The wait is over.
-    Finished,
-    /// The manager has closed the stream early.
-    Disconnected,
 }
 
 struct Follower {
@@ -84,31 +78,16 @@ struct Follower {
     release: Release,
     lines: Vec<Line>,
     is_detached: bool,
-    last_contact: Instant,
     printed_notes: BTreeSet<String>,
     is_quiet: bool,
 }
 
 impl Follower {
-    async fn run(&mut self, client: &Client) -> Result<()> {
-        loop {
-            match self.watch(client).await {
-                Ok(WatchEnd::Finished) => return Ok(()),
-                Ok(WatchEnd::Disconnected) => {}
-                Err(error) if error.is_transient() || matches!(error, CliError::Failed(_)) => {}
-                Err(error) => return Err(error),
-            }
-
-            if self.last_contact.elapsed() > OUTAGE_TIMEOUT {
-                return Err(CliError::Failed(format!(
-                    "the cluster has not answered for {} seconds; it continues with release {} \
-                     when it has a leader",
-                    OUTAGE_TIMEOUT.as_secs(),
-                    self.release.number
-                )));
-            }
-            sleep(RETRY_PAUSE).await;
+    async fn run(&mut self, client: &Client, mut wait: Wait) -> Result<()> {
+        while let Err(error) = self.watch(client, &mut wait).await {
+            wait.outlast(error).await?;
         }
+        Ok(())
     }
 
     /// Reads the release once more. A short timeout may expire before the first report.
@@ -121,29 +100,24 @@ impl Follower {
         self.print_due_lines()
     }
 
-    /// Reads one stream of reports.
-    async fn watch(&mut self, client: &Client) -> Result<WatchEnd> {
+    /// Reads one stream of reports. Succeeds if the wait is over.
+    async fn watch(&mut self, client: &Client, wait: &mut Wait) -> Result<()> {
         const ATTEMPT: &str = "watch the release";
         let request =
             WatchReleaseRequest { stack: self.release.stack.clone(), number: self.release.number };
         let mut releases = client.reconnect().await?.releases();
         let mut stream = call(ATTEMPT, releases.watch(request)).await?;
 
-        loop {
-            let message = stream.message().await;
-            // A manager sends nothing while nothing changes, so an open stream counts as contact.
-            self.last_contact = Instant::now();
-            let failed = |status| CliError::call(ATTEMPT, &map_transport_error(status));
-            let Some(release) = message.map_err(failed)? else {
-                return Ok(WatchEnd::Disconnected);
-            };
-
+        let failed = |status| CliError::call(ATTEMPT, &map_transport_error(status));
+        while let Some(release) = stream.message().await.map_err(failed)? {
+            wait.note_answer();
             self.release = release;
             self.print_due_lines()?;
             if self.release.finished_at_ns != 0 || (self.is_detached && is_sent(&self.release)) {
-                return Ok(WatchEnd::Finished);
+                return Ok(());
             }
         }
+        Err(CliError::stream_ended(ATTEMPT))
     }
 
     /// Prints the lines of the services that the release has reached.

@@ -7,8 +7,9 @@ use std::time::Duration;
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::out;
+use manager_client::wait::Wait;
 use releases::LEASE_TIME;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tonic::Code;
 use wire::swarm::v1::{ReleaseLeaseRequest, ReleaseLeaseResponse};
 
@@ -16,9 +17,6 @@ use super::local_user;
 
 /// The delay between attempts to get the lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-
-/// How long a command that has had its turn waits for a leader, when it asks again after a build.
-const OUTAGE_MAX: Duration = LEASE_TIME.saturating_mul(6);
 
 /// How long a finished deploy waits for the leader to take the lease back. It expires anyway.
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -91,8 +89,8 @@ impl<'a> Lease<'a> {
     /// If the wait times out, or a later command has had the lease.
     pub async fn acquire(&self) -> Result<()> {
         let has_ticket = self.ticket.get().is_some();
-        let wait = Wait { stack: self.stack, limit: self.wait_max, has_ticket };
-        wait.for_turn(|| self.ask(false)).await
+        let turn = Turn { stack: self.stack, limit: self.wait_max, has_ticket };
+        turn.wait(|| self.ask(false)).await
     }
 
     /// Returns whether the leader has answered that the stack is not one of the caller's.
@@ -102,8 +100,9 @@ impl<'a> Lease<'a> {
 
     /// Renews the lease until the future is dropped.
     async fn renew(&self) -> std::convert::Infallible {
+        let mut wait = Wait::begin().every(LEASE_TIME / 10);
         loop {
-            sleep(LEASE_TIME / 10).await;
+            wait.pause().await;
             // If the lease is lost, the other deploy supersedes this one, which then says so.
             if self.ticket.get().is_some() {
                 let _lost = self.ask(false).await;
@@ -132,28 +131,28 @@ impl<'a> Lease<'a> {
 }
 
 /// One wait for the lease.
-struct Wait<'a> {
+struct Turn<'a> {
     stack: &'a str,
     limit: Option<Duration>,
     /// Whether the command has got a place before this wait.
     has_ticket: bool,
 }
 
-impl Wait<'_> {
-    async fn for_turn<F>(self, ask: impl Fn() -> F) -> Result<()>
+impl Turn<'_> {
+    async fn wait<F>(self, ask: impl Fn() -> F) -> Result<()>
     where
         F: Future<Output = Result<ReleaseLeaseResponse>>,
     {
         let Self { stack, limit, has_ticket } = self;
-        let began = Instant::now();
+        let mut wait = Wait::begin().every(RETRY_PAUSE).at_most(limit);
+        // Nothing has been changed yet, so a long outage fails the command whatever its limit is.
+        let mut outage = Wait::begin().every(Duration::ZERO);
         let mut is_announced = false;
         let mut is_queued = false;
 
         loop {
-            // Only a command that the leader has told to wait outlasts an outage of any length.
             let answer = ask().await;
             is_queued |= answer.is_ok();
-            let may_retry = is_queued || began.elapsed() < OUTAGE_MAX;
 
             let holder = match answer {
                 Ok(answer) if answer.granted => return Ok(()),
@@ -167,12 +166,13 @@ impl Wait<'_> {
                 Ok(answer) if answer.holder.is_empty() => String::new(),
                 Ok(answer) => format!(" by {}", answer.holder),
                 Err(_) if !has_ticket && !is_queued => return Ok(()),
-                Err(error) if may_retry && error.is_transient() => String::new(),
-                // A command that is in the queue must not leave it for the front.
-                Err(error) => return Err(error),
+                // A command that the leader has told to wait outlasts an outage of any length. It
+                // must not leave the queue for the front.
+                Err(error) if is_queued && error.is_transient() => String::new(),
+                Err(error) => outage.outlast(error).await.map(|()| String::new())?,
             };
 
-            if limit.is_some_and(|limit| began.elapsed() >= limit) {
+            if wait.is_over() {
                 return Err(CliError::NotConverged(format!(
                     "stack {stack} is still being deployed{holder}; nothing was changed"
                 )));
@@ -182,22 +182,25 @@ impl Wait<'_> {
                 is_announced = true;
                 out::note(&format!("waiting for the deploy of stack {stack}{holder}"));
             }
-            sleep(RETRY_PAUSE).await;
+            wait.pause().await;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use manager_client::wait::OUTAGE_MAX;
+    use tokio::time::Instant;
+
     use super::*;
 
     const HOUR: Duration = Duration::from_secs(60 * 60);
-    const FIRST_WAIT: Wait<'static> = Wait { stack: "shop", limit: None, has_ticket: false };
+    const FIRST_WAIT: Turn<'static> = Turn { stack: "shop", limit: None, has_ticket: false };
 
     /// Returns how a wait ends, and when. For each point in time, `leader` says whether the lease
     /// is granted, or `None` if there is no leader.
     async fn outcome(
-        wait: Wait<'_>,
+        turn: Turn<'_>,
         leader: impl Fn(Duration) -> Option<bool>,
     ) -> (Result<()>, Duration) {
         let began = Instant::now();
@@ -213,13 +216,13 @@ mod tests {
             })
         };
 
-        let result = timeout(HOUR * 2, wait.for_turn(ask)).await.unwrap();
+        let result = timeout(HOUR * 2, turn.wait(ask)).await.unwrap();
         (result, began.elapsed())
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_command_that_has_had_its_turn_fails_after_a_long_outage() {
-        let (result, waited) = outcome(Wait { has_ticket: true, ..FIRST_WAIT }, |_| None).await;
+        let (result, waited) = outcome(Turn { has_ticket: true, ..FIRST_WAIT }, |_| None).await;
         assert!(result.unwrap_err().is_transient());
         assert!((OUTAGE_MAX..OUTAGE_MAX * 2).contains(&waited), "{waited:?}");
     }
@@ -230,7 +233,7 @@ mod tests {
         let (result, waited) = outcome(FIRST_WAIT, leader).await;
         assert!(result.is_ok() && waited >= HOUR, "{result:?} after {waited:?}");
 
-        let (result, _) = outcome(Wait { limit: Some(HOUR / 2), ..FIRST_WAIT }, leader).await;
+        let (result, _) = outcome(Turn { limit: Some(HOUR / 2), ..FIRST_WAIT }, leader).await;
         assert!(matches!(result, Err(CliError::NotConverged(_))), "{result:?}");
     }
 

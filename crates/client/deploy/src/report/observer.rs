@@ -15,10 +15,10 @@ use manager_client::client::{Client, call};
 use manager_client::out::human;
 use manager_client::resolve::Named;
 use manager_client::spread;
-use manager_client::wait::{self, ProgressReport};
+use manager_client::wait::{self, ProgressReport, Wait};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use wire::api;
 use wire::api::service_spec::Mode;
 use wire::swarm::v1::{Release, ReleaseServiceState, ServiceProgress, WatchServiceRequest};
@@ -116,7 +116,9 @@ impl<'a> Observer<'a> {
                 {
                     let client = self.client.clone();
                     let id = service.id.clone();
-                    watchers.spawn(wait::watch_service(client, id, index, sender.clone()));
+                    // The change itself decides how long to wait for a leader.
+                    let endless = Wait::begin().endless();
+                    watchers.spawn(wait::watch_service(client, id, index, sender.clone(), endless));
                 }
             }
 
@@ -151,7 +153,7 @@ impl<'a> Observer<'a> {
         let stack = self.stack.clone();
         let data_rollback = self.data_rollback;
         Box::pin(async move {
-            sleep(SEARCH_PAUSE).await;
+            Wait::begin().every(SEARCH_PAUSE).pause().await;
             Box::pin(list(client, &stack, data_rollback)).await
         })
     }

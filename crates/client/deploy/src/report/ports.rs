@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use manager_client::client::Client;
 use manager_client::list;
-use tokio::time::{Instant, sleep};
+use manager_client::wait::Wait;
 use types::message::{NOTHING_LISTENS, ONLY_ON_LOOPBACK};
 use wire::api::list_tasks_request::Filters;
 use wire::api::port_config::Protocol;
@@ -92,13 +92,12 @@ async fn running_task(client: &Client, service: &Service) -> Option<String> {
 }
 
 async fn lasting_silence(client: &Client, task: &str, port: u32) -> Option<Silence> {
-    let began = Instant::now();
+    let mut wait = Wait::begin().every(RETRY_PAUSE).at_most(PATIENCE);
     loop {
         let silence = Box::pin(connect(client, task, port)).await?;
-        if began.elapsed() >= PATIENCE {
+        if !wait.try_again().await {
             return Some(silence);
         }
-        sleep(RETRY_PAUSE).await;
     }
 }
 

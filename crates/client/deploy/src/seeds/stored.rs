@@ -14,6 +14,7 @@ use manager_client::client::{Client, call, map_transport_error};
 use manager_client::error::{CliError, Result};
 use manager_client::out::{self, human};
 use manager_client::secret_config::{Entry, Kind, NewEntry};
+use manager_client::wait::Wait;
 use seal::{Key, StreamSealer};
 use tokio::sync::mpsc;
 use tonic::Code;
@@ -163,6 +164,7 @@ impl Upload {
         // The ticket is created only once, even if the upload has to be repeated.
         let mut ticket_id = None;
         let mut attempts = 0;
+        let mut wait = Wait::begin().every(RETRY_PAUSE);
 
         loop {
             attempts += 1;
@@ -186,7 +188,7 @@ impl Upload {
                 }
                 done => return done,
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            wait.pause().await;
         }
     }
 

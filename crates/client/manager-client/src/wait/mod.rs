@@ -1,6 +1,7 @@
-//! Waits for services to converge, and shows their progress.
+//! Waits for services to converge, and shows their progress. Every wait is paced by a [`Wait`].
 
 mod convergence;
+mod patience;
 pub mod removal;
 pub mod snapshot;
 mod view;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use wire::api::service_spec::Mode;
 
 pub use convergence::crash_loop_advice;
+pub use patience::{OUTAGE_MAX, Wait};
 pub use view::canary;
 pub use watch::{ProgressReport, converge, interrupted_message, read as watch_service};
 

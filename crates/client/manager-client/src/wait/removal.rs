@@ -2,25 +2,14 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::future::pending;
-use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
 use wire::swarm::v1::{RemovalProgress, WaitingReplacement, WatchRemovalRequest};
 
-use super::WaitArgs;
-use super::watch::OUTAGE_TIMEOUT;
+use super::{Wait, WaitArgs};
 use crate::client::{Client, call, map_transport_error};
 use crate::compat;
 use crate::error::{CliError, Result};
 use crate::out::{self, human};
-
-/// The polling interval for leaders that cannot count the tasks themselves.
-const POLL: Duration = Duration::from_millis(300);
-
-/// After a slow poll, the delay is this multiple of its duration, which limits the leader's load.
-const PAUSE_FACTOR: u32 = 3;
-const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The status before the first response.
 const UNCOUNTED: &str = "tasks may still run";
@@ -103,15 +92,10 @@ pub async fn wait_until_stopped(
         last_line.replace(line);
     };
 
-    let timed_out = async {
-        match args.timeout {
-            Some(timeout) => sleep(timeout).await,
-            None => pending().await,
-        }
-    };
+    let wait = Wait::for_work("the shutdown of the tasks").at_most(args.timeout);
     let prefix = tokio::select! {
-        ended = until_gone(client, tasks, show) => return ended,
-        () = timed_out => {
+        ended = until_gone(client, tasks, show, wait.clone().sparing_the_leader()) => return ended,
+        () = wait.over() => {
             let timeout = args.timeout.map_or_else(String::new, human::go_duration);
             format!("{what}: after {timeout} ")
         }
@@ -122,38 +106,32 @@ pub async fn wait_until_stopped(
     Err(CliError::NotConverged(format!("{prefix}{left}; it continues in the background")))
 }
 
-async fn until_gone(client: &Client, tasks: &Tasks, show: impl Fn(String)) -> Result<()> {
-    let mut last_contact = Instant::now();
-    // The leader streams the counts, unless it runs 0.1.0.
-    let mut leader_counts = true;
+async fn until_gone(
+    client: &Client,
+    tasks: &Tasks,
+    show: impl Fn(String),
+    mut wait: Wait,
+) -> Result<()> {
     loop {
-        let mut pause = POLL;
-        let count = if leader_counts {
-            follow(client, tasks, &show, &mut last_contact).await
-        } else {
-            let polled_at = Instant::now();
-            compat::count_remaining(client, tasks).await.map(|progress| {
-                let left = Remaining::of(&progress);
-                last_contact = Instant::now();
-                pause = POLL.max(polled_at.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
-                if left.report(&show) { Count::AllStopped } else { Count::SomeRemain }
-            })
-        };
-
-        match count {
+        match follow(client, tasks, &show, &mut wait).await {
             Ok(Count::AllStopped) => return Ok(()),
-            Ok(Count::SomeRemain) => {}
-            Ok(Count::Unsupported) => {
-                leader_counts = false;
-                continue;
+            Ok(Count::SomeRemain) => wait.pause().await,
+            Ok(Count::Unsupported) => break,
+            Err(error) => {
+                let text = error.to_string();
+                wait.outlast(error).await?;
+                show(text);
             }
-            // Requests fail briefly during a leader change.
-            Err(error) if error.is_transient() && last_contact.elapsed() < OUTAGE_TIMEOUT => {
-                show(error.to_string());
-            }
-            Err(error) => return Err(error),
         }
-        sleep(pause).await;
+    }
+
+    // A leader of 0.1.0 does not stream the counts.
+    loop {
+        let progress = wait.ask(|| compat::count_remaining(client, tasks)).await?;
+        if Remaining::of(&progress).report(&show) {
+            return Ok(());
+        }
+        wait.pause().await;
     }
 }
 
@@ -170,7 +148,7 @@ async fn follow(
     client: &Client,
     tasks: &Tasks,
     show: impl Fn(String),
-    contact: &mut Instant,
+    wait: &mut Wait,
 ) -> Result<Count> {
     const ATTEMPT: &str = "wait for the tasks";
     let (service_ids, node_ids) = tasks.ids();
@@ -182,7 +160,7 @@ async fn follow(
 
     let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
     while let Some(progress) = updates.message().await.map_err(stream_error)? {
-        *contact = Instant::now();
+        wait.note_answer();
         if matches!(tasks, Tasks::OnNodes(_)) && !progress.counts_nodes {
             return Ok(Count::Unsupported);
         }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
 use super::convergence::{Convergence, Verdict, crash_loop};
-use super::{Target, WaitArgs, view};
+use super::{Target, Wait, WaitArgs, view};
 use crate::client::{Client, call, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::out;
@@ -23,10 +23,6 @@ const TASKS_MAX: u32 = 20;
 const QUEUE: usize = 16;
 /// The interval at which the live view is redrawn without updates.
 const REDRAW: Duration = Duration::from_millis(500);
-/// The delay before reconnecting to the manager.
-const RETRY: Duration = Duration::from_millis(500);
-/// How long the manager may be unavailable, for example during an election, before the wait fails.
-pub(super) const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The position of a service, and its progress or the error that ended its watch.
 pub type ProgressReport = (usize, Result<ServiceProgress>);
@@ -70,7 +66,9 @@ async fn follow(
     let (sender, mut updates) = mpsc::channel(QUEUE);
     let mut readers = JoinSet::new();
     for (index, watched) in services.iter().enumerate() {
-        readers.spawn(read(client.clone(), watched.target.id.clone(), index, sender.clone()));
+        let Target { id, name, .. } = &watched.target;
+        let wait = Wait::for_work(format!("the change of service {name}")).at_most(args.timeout);
+        readers.spawn(read(client.clone(), id.clone(), index, sender.clone(), wait));
     }
     drop(sender);
 
@@ -129,34 +127,31 @@ pub fn interrupted_message(names: &[&str]) -> String {
     )
 }
 
-/// Forwards the progress of one service, reconnecting as needed. Each report carries `at`, the
-/// service's position in the caller's list.
-pub async fn read(client: Client, id: String, at: usize, updates: mpsc::Sender<ProgressReport>) {
-    let mut contact = Instant::now();
-    loop {
-        let error = match read_once(&client, &id, at, &updates, &mut contact).await {
-            Ok(()) => CliError::Failed("the manager ended the watch".into()),
-            Err(error) => error,
-        };
-        let is_transient = error.is_transient() || matches!(error, CliError::Failed(_));
-        if updates.is_closed() {
-            return;
-        }
-        if !is_transient || contact.elapsed() > OUTAGE_TIMEOUT {
+/// Forwards the progress of one service, reconnecting for as long as `wait` allows. Each report
+/// carries `at`, the service's position in the caller's list.
+pub async fn read(
+    client: Client,
+    id: String,
+    at: usize,
+    updates: mpsc::Sender<ProgressReport>,
+    mut wait: Wait,
+) {
+    while let Err(error) = read_once(&client, &id, at, &updates, &mut wait).await {
+        if let Err(error) = wait.outlast(error).await {
             // This fails only if the wait has already ended.
             let _gone = updates.send((at, Err(error))).await;
             return;
         }
-        sleep(RETRY).await;
     }
 }
 
+/// Forwards one stream of reports. Succeeds when nobody reads them any more.
 async fn read_once(
     client: &Client,
     id: &str,
     index: usize,
     updates: &mpsc::Sender<ProgressReport>,
-    last_contact: &mut Instant,
+    wait: &mut Wait,
 ) -> Result<()> {
     const ATTEMPT: &str = "watch the service";
     let client = client.reconnect().await?;
@@ -167,25 +162,14 @@ async fn read_once(
     };
     let mut stream = call(ATTEMPT, client.cluster().watch_service(request)).await?;
 
-    let mut has_answered = false;
-    loop {
-        let message = stream.message().await;
-        // A manager sends nothing while nothing changes, so an open stream counts as contact.
-        has_answered |= matches!(message, Ok(Some(_)));
-        if has_answered {
-            *last_contact = Instant::now();
-        }
-
-        match message {
-            Ok(Some(progress)) => {
-                if updates.send((index, Ok(progress))).await.is_err() {
-                    return Ok(());
-                }
-            }
-            Ok(None) => return Ok(()),
-            Err(status) => return Err(CliError::call(ATTEMPT, &map_transport_error(status))),
+    let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
+    while let Some(progress) = stream.message().await.map_err(stream_error)? {
+        wait.note_answer();
+        if updates.send((index, Ok(progress))).await.is_err() {
+            return Ok(());
         }
     }
+    Err(CliError::stream_ended(ATTEMPT))
 }
 
 /// Where progress goes: a live view on a terminal, lines elsewhere, nowhere if quiet.

@@ -9,8 +9,9 @@ use std::time::Duration;
 use docker_cli::parse::scalar;
 use manager_client::error::{CliError, Result};
 use manager_client::out;
+use manager_client::wait::Wait;
 use tokio::process::Command;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::inventory::Record;
 use crate::failed;
@@ -162,14 +163,14 @@ impl Drivers {
 
     /// Waits until the machine is in a state.
     pub(crate) async fn wait_for(&self, record: &mut Record, wanted: State) -> Result<()> {
-        let began = Instant::now();
+        let mut wait = Wait::begin().every(POLL_PERIOD).at_most(self.driver_timeout);
         loop {
             let state = self.inspect(record).await?;
             record.save()?;
             if state == wanted {
                 return Ok(());
             }
-            if began.elapsed() > self.driver_timeout {
+            if !wait.try_again().await {
                 let cause =
                     format!("machine {} is {}, not {}", record.name, state.name(), wanted.name());
                 return Err(failed(
@@ -177,7 +178,6 @@ impl Drivers {
                     "check it at its provider, then run the same command again",
                 ));
             }
-            sleep(POLL_PERIOD).await;
         }
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use manager_client::client::Client;
 use manager_client::error::Result;
 use manager_client::resolve::Named;
+use manager_client::wait::Wait;
 use manager_client::{list, out};
 use tokio::process::Command;
-use tokio::time::{Instant, sleep};
 use wire::api::node_spec::Availability;
 use wire::api::{Node, NodeSpec};
 
@@ -219,7 +219,7 @@ fn update_login(node_id: &str, login: &Login) -> Result<()> {
 
 /// Accepts the host key of a new address, which the user could not compare with anything either.
 async fn wait_for_ssh(login: &Login, limit: Duration) -> Result<()> {
-    let began = Instant::now();
+    let mut wait = Wait::begin().every(LOGIN_PERIOD).at_most(limit);
     loop {
         let mut ssh = Command::new("ssh");
         ssh.args(["-T", "-oStrictHostKeyChecking=accept-new", "-oPasswordAuthentication=no"])
@@ -242,11 +242,10 @@ async fn wait_for_ssh(login: &Login, limit: Duration) -> Result<()> {
                         then run the same command again";
             return Err(failed(cause, hint));
         }
-        if began.elapsed() > limit {
+        if !wait.try_again().await {
             let hint =
                 "check your SSH key and the provider's firewall, then run the same command again";
             return Err(failed(cause, hint));
         }
-        sleep(LOGIN_PERIOD).await;
     }
 }

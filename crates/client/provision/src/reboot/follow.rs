@@ -6,7 +6,7 @@ use std::time::Duration;
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::out;
-use tokio::time::{Instant, sleep};
+use manager_client::wait::Wait;
 use tonic::Code;
 use types::Refusal;
 use types::reboot::Step;
@@ -50,7 +50,7 @@ impl<'a> Follower<'a> {
 
     /// Prints what has changed. Fails if the run has stalled, or has ended with skipped nodes.
     pub(super) async fn poll(&mut self) -> Result<Vec<pb::RebootProgress>> {
-        sleep(POLL_PERIOD).await;
+        Wait::begin().every(POLL_PERIOD).pause().await;
         let status = self.retry(async |client| super::status(client).await).await?;
         if status.started_at_ns != self.started_at_ns {
             return Err(still_running("other reboots have replaced these"));
@@ -90,9 +90,9 @@ impl<'a> Follower<'a> {
 
     /// Repeats an idempotent call until a manager answers it.
     async fn retry<T>(&mut self, request: impl AsyncFn(&Client) -> Result<T>) -> Result<T> {
-        let deadline = Instant::now() + SILENCE_MAX;
+        let mut wait = Wait::begin().every(RECONNECT_PERIOD).at_most(SILENCE_MAX);
         let mut last_error = String::new();
-        while Instant::now() < deadline {
+        while !wait.is_over() {
             let error = match request(&self.client).await {
                 Err(error) if may_pass(&error) => error.to_string(),
                 answer => return answer,
@@ -105,7 +105,7 @@ impl<'a> Follower<'a> {
             }
             last_error = error;
 
-            sleep(RECONNECT_PERIOD).await;
+            wait.pause().await;
             if let Ok(client) = Box::pin(self.selection.connect()).await {
                 self.client = client;
             }

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use manager_client::client::call;
 use manager_client::error::Result;
+use manager_client::wait::Wait;
 use manager_client::{out, resolve};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::report_patch_request::Progress;
 
@@ -130,8 +131,9 @@ impl Target {
         if self.unlock_key.is_empty() {
             return std::future::pending().await;
         }
+        let mut wait = Wait::begin().every(UNLOCK_PERIOD);
         loop {
-            sleep(UNLOCK_PERIOD).await;
+            wait.pause().await;
             // The leader reports a manager that stays away, so a failure is only retried here.
             if let Ok(session) = Session::open(&self.login).await {
                 let _retried =
@@ -173,9 +175,10 @@ async fn take_turn(machine: Machine, follower: &mut Follower<'_>) -> Result<()> 
 }
 
 async fn keep_turn(follower: &mut Follower<'_>) -> Infallible {
+    let mut wait = Wait::begin().every(RENEWAL_PERIOD);
     loop {
         // An upgrade must not be abandoned halfway. A lost turn is reported when it has ended.
         let _reported_later = follower.report_patch(Progress::Working).await;
-        sleep(RENEWAL_PERIOD).await;
+        wait.pause().await;
     }
 }
