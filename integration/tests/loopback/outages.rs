@@ -90,7 +90,7 @@ fn a_node_that_the_managers_cannot_reach_is_not_called_a_manager() -> Result<()>
         assert_has(&message, &unreachable);
         let hint =
             advice("`swarmctl cluster status` shows whether they do").printed_in(&message)?;
-        assert_has(hint.run(&mut cluster, 0)?.to_lowercase(), "unreachable");
+        assert_has(hint.run(&mut cluster, 0)?, "learner   no");
     }
     assert_eq!(cluster.voters(0)?, 1);
     Ok(())

@@ -194,7 +194,7 @@ impl Wait {
     }
 
     fn is_outage(&self, error: &CliError) -> bool {
-        // A manager that has accepted work may restart locked, or be demoted. Neither ends the work.
+        // The manager may restart locked, or be demoted. Neither ends work that it has accepted.
         let has_lost_manager = error.is(Refusal::Locked) || error.is(Refusal::NoManager);
         error.is_transient() || (self.work.is_some() && has_lost_manager)
     }
