@@ -109,7 +109,7 @@ fn the_pipeline_of_the_manual_deploys_a_stack_that_an_admin_has_deployed() -> Re
 
 #[test]
 fn the_port_follows_the_setting_and_a_port_in_use_is_a_problem() -> Result<()> {
-    expect_problems(&[Problems::Routes]);
+    expect_problems(&[Problems::Routes, Problems::Access]);
     let mut office = Office::new(SHOP)?;
     let address = office.address;
     ctl(&office.cluster, "cluster update --user-port off")?.ok()?;
