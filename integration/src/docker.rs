@@ -53,9 +53,18 @@ impl Docker {
     }
 
     /// Returns the `env` arguments that run a script with `DOCKER_HOST` set to this socket.
-    fn shell(&self, script: &str) -> [String; 5] {
+    fn shell(&self, script: &str) -> Vec<String> {
         let host = format!("DOCKER_HOST=unix://{}", self.0.display());
-        ["--unset=DOCKER_CONTEXT", &host, "sh", "-ec", script].map(str::to_owned)
+        let mut args = vec!["--unset=DOCKER_CONTEXT".to_owned(), host];
+        args.extend(self.version_variable());
+        args.extend(["sh", "-ec", script].map(str::to_owned));
+        args
+    }
+
+    /// Returns the variable with which an old CLI can talk to a rig's engine that rejects its API.
+    pub(crate) fn version_variable(&self) -> Option<String> {
+        let oldest = std::fs::read_to_string(self.0.with_file_name("oldest-api")).ok()?;
+        Some(format!("DOCKER_API_VERSION={}", oldest.trim()))
     }
 
     /// Runs a shell script.
@@ -63,7 +72,8 @@ impl Docker {
     /// # Errors
     /// If the shell cannot be started. A nonzero exit code is not an error.
     pub fn sh(&self, script: &str) -> anyhow::Result<Output> {
-        ctl::run(Path::new("env"), &self.shell(script).each_ref().map(String::as_str))
+        let args = self.shell(script);
+        ctl::run(Path::new("env"), &args.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
     /// Runs a script and returns its trimmed standard output.

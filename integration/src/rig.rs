@@ -45,6 +45,8 @@ pub enum Engine {
     Docker28,
     /// Docker 28 with the containerd image store.
     Docker28Containerd,
+    /// The same, with Docker 29's oldest API and limit of open files, and without buildx.
+    LikeDocker29,
 }
 
 impl Engine {
@@ -54,6 +56,7 @@ impl Engine {
             Self::System => "system",
             Self::Docker28 => "28",
             Self::Docker28Containerd => "28-containerd",
+            Self::LikeDocker29 => "like-29",
         }
     }
 }
@@ -266,9 +269,14 @@ impl Rig {
     /// # Errors
     /// If the command cannot be started. A nonzero exit code is not an error.
     pub fn docker(&self, host: usize, args: &[&str]) -> anyhow::Result<Output> {
-        let address = format!("unix://{}", self.engine(host)?.0.display());
-        let line: Vec<_> = ["-H", &address].into_iter().chain(args.iter().copied()).collect();
-        ctl::run(Path::new("docker"), &line)
+        let engine = self.engine(host)?;
+        let address = format!("unix://{}", engine.0.display());
+        let version = engine.version_variable();
+
+        let mut line = Vec::from_iter(version.as_deref());
+        line.extend(["docker", "-H", &address]);
+        line.extend(args);
+        ctl::run(Path::new("env"), &line)
     }
 
     /// Runs a command on the client host, which is outside the cluster at [`Rig::client_address`],

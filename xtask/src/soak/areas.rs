@@ -388,7 +388,7 @@ pub(super) const AREAS: &[Area] = &[
         builds: PROGRAMS,
         steps: &[
             Step::OnEngines("system", &OLD_ENGINE_MODULES),
-            Step::OnEngines("28-containerd,system,28", &MIXED_ENGINE_MODULES),
+            Step::OnEngines("like-29,system,28", &MIXED_ENGINE_MODULES),
         ],
         schedule: Schedule::Shared,
     },

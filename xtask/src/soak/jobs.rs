@@ -196,7 +196,7 @@ mod tests {
         let jobs = of_area(named("rig-engines").unwrap(), &[suite]).unwrap();
 
         let names: Vec<_> = jobs.iter().map(|job| job.name.as_str()).collect();
-        let expected = ["system", "28-containerd,system,28"]
+        let expected = ["system", "like-29,system,28"]
             .map(|engines| format!("integration/rig overlay::a on {engines}"));
         assert_eq!(names, expected);
         assert_eq!(TestId::of_job(names[0]).unwrap().path, "overlay::a");
