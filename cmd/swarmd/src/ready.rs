@@ -41,6 +41,14 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
         writeln!(out, "to add a manager: swarmd join --token {manager} --detach {addr}")?;
     }
 
+    if let Some(public) = ready.exposed_addr {
+        writeln!(
+            out,
+            "note: this machine has the public address {public}, and traffic between tasks is not \
+             encrypted; see \"Encrypt traffic between tasks\" in the manual"
+        )?;
+    }
+
     if let Some(key) = &ready.unlock_key {
         let key = key.expose_text();
         writeln!(

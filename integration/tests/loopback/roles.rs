@@ -2,6 +2,7 @@
 
 use integration::{Cluster, Role};
 
+use crate::advice::advice;
 use crate::support::{SOON, ids, processes, sleepers, wait_processes_match};
 
 /// Waits until a node is a reachable manager or a ready worker, according to `role`.
@@ -76,6 +77,37 @@ fn a_manager_can_demote_itself_and_then_points_to_other_managers() -> anyhow::Re
 }
 
 #[test]
+fn removing_a_manager_that_keeps_its_keys_says_how_to_rotate_them() -> anyhow::Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(3, 0)?;
+    let remove = |cluster: &Cluster, name: &str| {
+        cluster.wait("the node to be removed", SOON, |cluster| {
+            let output = cluster.ctl(0, &["node", "rm", "--force", name])?;
+            let warnings = output.err.clone();
+            output.ok().map(|_| Some(warnings))
+        })
+    };
+
+    cluster.kill(2)?;
+    cluster.ctl_ok(0, &["node", "demote", "--detach", "n3"])?;
+    let warnings = remove(&cluster, "n3")?;
+
+    // This manager learns of its demotion, and deletes the cluster state.
+    cluster.ctl_ok(0, &["node", "demote", "n2"])?;
+    cluster.ctl_ok(0, &["node", "rotate-certificate", "n2"])?;
+    assert_eq!(remove(&cluster, "n2")?, "");
+
+    let token = cluster.token(0, Role::Manager)?;
+    let rotate = advice(
+        "run `swarmctl join-token --rotate manager`, `swarmctl join-token --rotate worker` and \
+         `swarmctl ca --rotate`",
+    );
+    rotate.printed_in(&warnings)?.run(&mut cluster, 0)?;
+    assert_ne!(cluster.token(0, Role::Manager)?, token);
+    Ok(())
+}
+
+#[test]
 fn the_last_manager_cannot_be_demoted() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 1)?;
@@ -95,7 +127,9 @@ fn a_node_that_left_is_removed_and_joins_again() -> anyhow::Result<()> {
         Ok((cluster.row(0, 1)?.status == "Down").then_some(()))
     })?;
     let gone = cluster.row(0, 1)?.id;
-    cluster.ctl_ok(0, &["node", "rm", &gone])?;
+    let removed = cluster.ctl(0, &["node", "rm", &gone])?;
+    assert_eq!(removed.err, "");
+    removed.ok()?;
 
     let (token, seed) = (cluster.token(0, Role::Worker)?, cluster.node(0).endpoint());
     cluster.start(1, &["join", "--token", &token, &seed])?;

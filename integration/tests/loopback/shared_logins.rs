@@ -98,8 +98,10 @@ fn a_namesake_never_gets_the_logins_of_a_site_that_is_deployed_again() -> Result
     assert_has(compose(&cluster, "wiki", &site("auth"), UP)?, "means service sso_auth outside");
     wait_output(&cluster, "route ls --format {{.Login}}", "sso_auth")?;
 
+    wait_output(&cluster, "alert ls", "means service sso_auth outside")?;
+
     compose(&cluster, "other", &login, UP)?;
-    wait_output(&cluster, "alert ls", "route-login")?;
+    wait_output(&cluster, "alert ls", "not other_auth")?;
     let routes = advice("`swarmctl route ls` shows every login service")
         .printed_in(&ctl(&cluster, "alert ls --format {{.Hint}}")?.ok()?)?
         .run(&mut cluster, 0)?;

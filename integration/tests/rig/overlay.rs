@@ -60,20 +60,8 @@ fn service_discovery_works_on_every_host_through_failures() -> anyhow::Result<()
         return Ok(());
     };
 
-    // Debian 12's update of Docker 20.10 forwards no DNS query of a container that has only
-    // internal networks, which the manual lists as a limit. The version does not show the update.
-    let mut may_lack_internal_dns = false;
-    for host in 1..=3 {
-        let version = cluster.rig()?.docker(host, &["info", "-f", "{{.ServerVersion}}"])?.ok()?;
-        may_lack_internal_dns |= version.starts_with("20.10.");
-    }
-
     cluster.ctl_ok(0, &["network", "create", "front"])?;
-    if may_lack_internal_dns {
-        cluster.ctl_ok(0, &["network", "create", "back"])?;
-    } else {
-        cluster.ctl_ok(0, &["network", "create", "back", "--internal"])?;
-    }
+    cluster.ctl_ok(0, &["network", "create", "back", "--internal"])?;
 
     let both = ["--replicas=3", "--network=front", "--network=name=back,alias=www"];
     create(&cluster, "web", &both, SERVER)?;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use cluster_state::{Action, Draft, Key, State};
 use policy::NodeMembership;
 use types::capacity;
+use types::data_path::SOURCES_LABEL;
 use types::node::{IssuanceState, Membership};
 use types::task::message;
 use types::{
@@ -87,6 +88,7 @@ pub fn update(
     validate::counts(&spec.annotations, Some(&node.spec.annotations))?;
     crate::ingress::address::check_label(&spec, &node.spec)?;
     check_slots(&node.spec, &spec)?;
+    check_sources(&node.spec, &spec)?;
     witness::check_update(&node, &spec)?;
 
     if node.spec.desired_role != spec.desired_role {
@@ -99,7 +101,10 @@ pub fn update(
         check_drain(draft.state(), &node)?;
     }
 
-    node.meta.version = version;
+    // The node's own reports change its version too, but a client that missed them loses nothing.
+    if !node.has_spec_of(version) {
+        node.meta.version = version;
+    }
     node.spec = spec;
     crud::update(draft, node, State::nodes)
 }
@@ -111,6 +116,17 @@ fn check_slots(old: &NodeSpec, new: &NodeSpec) -> Result<()> {
         Some(text) => capacity::parse_slots(text).map(drop).map_err(ControlError::Argument),
         None => Ok(()),
     }
+}
+
+/// Checks a changed list of the addresses that the node sends from.
+fn check_sources(old: &NodeSpec, new: &NodeSpec) -> Result<()> {
+    let [old, new] = [old, new].map(|spec| spec.annotations.labels.get(SOURCES_LABEL));
+    if let Some(text) = new
+        && new != old
+    {
+        overlay::parse_sources(text).map_err(ControlError::Argument)?;
+    }
+    Ok(())
 }
 
 /// Refuses to drain the node with the only current copy of a replicated volume. A drain usually
@@ -356,6 +372,40 @@ mod tests {
         assert!(text.contains("loss of quorum"), "{text}");
         assert!(removed(&[member(1, true), member(2, true), member(3, true)]).unwrap());
         assert!(removed(&[member(1, true), member(3, false)]).unwrap());
+    }
+
+    /// Reads a node, lets it report twice, and then sends two updates from that version.
+    fn update_twice_after_reports(feature_level: u32) -> [bool; 2] {
+        let now = Timestamp::from_secs(1);
+        let cluster = types::Cluster::new(ClusterId::MIN, ClusterSpec::default());
+        let cluster = types::Cluster { feature_level, ..cluster };
+        let mut state =
+            state_with(now, [cluster.into(), Node::new(id(2), NodeSpec::default()).into()]);
+        let read = state.nodes().get(id(2)).unwrap().meta.version;
+
+        for message in ["first", "second"] {
+            let mut node = Node::clone(state.nodes().get(id(2)).unwrap());
+            node.status.message = message.to_owned();
+            let mut draft = Draft::new(&state, now);
+            crud::update(&mut draft, node, State::nodes).unwrap();
+            state = draft.state().clone();
+        }
+
+        ["ssd", "hdd"].map(|disk| {
+            let mut spec = NodeSpec::default();
+            spec.annotations.labels.insert("disk".into(), disk.into());
+            let mut draft = Draft::new(&state, now);
+            let updated = update(&mut draft, &id(2).to_string(), read, spec, &[]);
+            state = draft.state().clone();
+            updated.is_ok_and(|node| node.status.message == "second")
+        })
+    }
+
+    #[test]
+    fn only_a_change_of_the_spec_makes_an_update_out_of_sequence() {
+        let level = types::level::NODE_SPEC_VERSIONS;
+        assert_eq!(update_twice_after_reports(level), [true, false]);
+        assert_eq!(update_twice_after_reports(level - 1), [false, false]);
     }
 
     /// A node whose newest certificate lives for an hour.

@@ -4,6 +4,7 @@ pub mod check;
 mod checks;
 mod given_spec;
 pub mod leases;
+mod memory_limits;
 pub mod plan;
 pub mod progress;
 pub mod rebalance;
@@ -193,6 +194,7 @@ pub fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec
         .map(|problem| problem.to_string())
         .chain(admission::routes::warnings(state, id, spec))
         .chain(scaling::warning(spec))
+        .chain(memory_limits::warning(state, spec))
         .chain(access::warnings(state, spec))
         .chain(privileges::shared_network::warning(state, spec));
 

@@ -335,19 +335,12 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
     }
 
     for mut route in control::ingress::status::routes(state, now, |_, _| <_>::default()) {
-        if !route.problem.is_empty() {
-            // All users can read problems.
-            route.route = ingress_routes::rule::hide_keys(&route.route);
-            route.problem = ingress_rules::rule_keys::hide_in_problem(&route.problem);
-            if route.login_unconfirmed {
-                let text = format!(
-                    "route {}: {}\nhint: `swarmctl route ls` shows every login service",
-                    route.route, route.problem
-                );
-                problems.push(problem("route-login", true, ("route", &route.route), &text));
-                continue;
-            }
+        // All users can read problems.
+        route.route = ingress_routes::rule::hide_keys(&route.route);
+        route.problem = ingress_rules::rule_keys::hide_in_problem(&route.problem);
+        problems.extend(login_problem(&route));
 
+        if !route.problem.is_empty() && !route.login_unconfirmed {
             let is_expired = (1..=now.0).contains(&route.not_after_ns);
             let text = format!(
                 "route {}: {}\nhint: `swarmctl route ls` shows the certificate of every route",
@@ -357,6 +350,19 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
         }
     }
     problems
+}
+
+/// A route that waits for a confirmation is critical. One that is served on a guess is a warning.
+fn login_problem(route: &pb::RouteStatus) -> Option<Problem> {
+    let cause = if route.login_unconfirmed { &route.problem } else { &route.login_guess };
+    if cause.is_empty() {
+        return None;
+    }
+
+    let name = &route.route;
+    let text =
+        format!("route {name}: {cause}\nhint: `swarmctl route ls` shows every login service");
+    Some(problem("route-login", route.login_unconfirmed, ("route", name), &text))
 }
 
 #[cfg(test)]

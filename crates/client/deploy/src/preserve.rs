@@ -108,8 +108,11 @@ fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {
 /// Tells the leader whether a spec may have a deployer's values. One that is deployed already has
 /// the values that it had, so the label alone is never a change, whoever deploys.
 pub(crate) fn label_approval(before: Option<&Service>, spec: &mut ServiceSpec, is_approved: bool) {
-    let unchanged = before.filter(|service| is_unchanged_but_for_approval(service, spec));
-    set_approval(spec, unchanged.map_or(is_approved, has_approval));
+    // Comparing the specs is costly, and matters only if the label would change.
+    let keeps_label = before.is_some_and(|service| {
+        has_approval(service) != is_approved && is_unchanged_but_for_approval(service, spec)
+    });
+    set_approval(spec, if keeps_label { !is_approved } else { is_approved });
 }
 
 fn is_unchanged_but_for_approval(service: &Service, spec: &ServiceSpec) -> bool {

@@ -38,6 +38,7 @@ pub mod out;
 pub mod pin;
 pub mod recovery;
 pub mod registry;
+pub mod removed_manager;
 pub mod replication;
 pub mod resolve;
 pub mod root_ca;

@@ -18,7 +18,7 @@ pub(crate) struct Choice {
 }
 
 /// Whether an address cannot be reached from the internet.
-pub fn is_private(ip: Ipv4Addr) -> bool {
+pub(crate) fn is_private(ip: Ipv4Addr) -> bool {
     match ip.octets() {
         // Carrier-grade NAT, which mesh VPNs use, and networks for tests.
         [100, 64..=127, ..] | [198, 18..=19, ..] => true,

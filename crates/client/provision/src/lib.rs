@@ -38,7 +38,6 @@ mod upgrade;
 use manager_client::error::{CliError, Result};
 use manager_client::out::listing::ListArgs;
 
-pub use crate::address::is_private;
 use crate::context::Selection;
 
 /// Commands for machines.

@@ -8,7 +8,7 @@ use manager_client::error::{CliError, Result};
 use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
 use manager_client::wait::removal::{self, Tasks};
-use manager_client::{list, out, replication};
+use manager_client::{list, out, removed_manager, replication};
 use wire::api::node_spec::Availability;
 use wire::api::{Node, NodeRole, NodeSpec, RemoveNodeRequest, node_status};
 use wire::swarm::v1::volume_location::Status;
@@ -191,6 +191,9 @@ async fn remove(
     let request = RemoveNodeRequest { node_id: id.to_owned(), force: true };
     call(&format!("remove node {name}"), client.control().remove_node(request)).await?;
     report("removed");
+    if machine.is_none() {
+        removed_manager::advise_rotation(node);
+    }
     record_removal(id, args)?;
 
     for group in replication::list(client, "").await.unwrap_or_default() {

@@ -6,8 +6,8 @@ use types::network::NetworkAttachment;
 use types::service::{Endpoint, EndpointSpec};
 use types::task::{TaskStatus, message};
 use types::{
-    Driver, Meta, NetworkId, Resource, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState,
-    Timestamp,
+    Driver, Meta, NetworkId, Node, Resource, Service, ServiceId, ServiceSpec, Task, TaskId,
+    TaskState, Timestamp,
 };
 
 use crate::action::{Action, Key, NewTask, Object, Transaction};
@@ -194,7 +194,10 @@ impl<'a> Applier<'a> {
 
         let change = match object {
             Object::Cluster(row) => updated(&mut state.clusters, row, stamp)?,
-            Object::Node(row) => updated(&mut state.nodes, row, stamp)?,
+            Object::Node(row) => {
+                let node = Node { spec_since: state.spec_since(row), ..Node::clone(row) };
+                diff(state.nodes.update(node, stamp)?)
+            }
             Object::Service(row) => {
                 state.keep_revision(row);
                 let change = updated(&mut state.services, row, stamp)?;

@@ -2,9 +2,9 @@
 //!
 //! The cluster state never holds data that is newer than its level, so encoders can ignore levels.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use types::Task;
 use types::backup::Method;
 use types::claim::VolumePolicy;
 use types::data_path::{DataPath, TrafficEncryption};
@@ -13,6 +13,7 @@ use types::level::{
 };
 use types::operation::{Integrity, OperationKind};
 use types::task::Eviction;
+use types::{Node, Task};
 
 use crate::action::{Action, Object};
 use crate::compat::eviction_from_message;
@@ -33,6 +34,15 @@ impl State {
             eviction_from_message(&task.status).filter(|_| self.feature_level() < TYPED_EVICTIONS)
         };
         task.eviction.as_deref().copied().or_else(from_message)
+    }
+
+    /// Returns the [`Node::spec_since`] of a record that is about to replace the stored one.
+    pub(crate) fn spec_since(&self, new: &Node) -> Option<NonZeroU64> {
+        let old = self.nodes().get(new.id)?;
+        if old.spec != new.spec || self.feature_level() < types::level::NODE_SPEC_VERSIONS {
+            return None;
+        }
+        old.spec_since.or(NonZeroU64::new(old.meta.version))
     }
 
     /// Removes typed evictions and reasons from a step if the level does not support them. The
@@ -141,7 +151,9 @@ impl State {
 
 fn service_level(service: &types::Service) -> Option<u32> {
     let guards_level = (!service.guards.is_empty()).then_some(types::level::LOGINS);
-    types::settings::storage_level(&service.spec).max(guards_level)
+    let has_guess = service.guards.bindings.values().any(|binding| binding.is_guess);
+    let guess_level = has_guess.then_some(types::level::GUESSED_LOGINS);
+    types::settings::storage_level(&service.spec).max(guards_level).max(guess_level)
 }
 
 /// Returns the level of the fields that an object has gained after its kind was introduced.
@@ -151,6 +163,10 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::Cluster(cluster) if !cluster.mutes.is_empty() => Some(types::level::MUTES),
         Object::Cluster(cluster) if cluster.kept_logs != Default::default() => {
             Some(types::level::KEPT_LOGS)
+        }
+        Object::Node(node) if node.spec_since.is_some() => Some(types::level::NODE_SPEC_VERSIONS),
+        Object::Ingress(ingress) if ingress.former_bindings.iter().any(|old| old.is_guess) => {
+            Some(types::level::GUESSED_LOGINS)
         }
         Object::Ingress(ingress) if !ingress.former_bindings.is_empty() => {
             Some(types::level::FORMER_BINDINGS)

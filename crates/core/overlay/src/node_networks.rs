@@ -9,6 +9,7 @@ use types::{Network, NetworkId, NodeId};
 use crate::directory::Directory;
 use crate::encryption::{Encryption, Underlay};
 use crate::mesh::{Mesh, MeshUpdate};
+use crate::senders::Senders;
 use crate::update::NetworkUpdate;
 
 /// All networks that the tasks of a node are on.
@@ -20,6 +21,8 @@ pub struct NodeNetworks {
     pub version: u64,
     /// The networks, by ID.
     pub networks: BTreeMap<NetworkId, Arc<Directory>>,
+    /// The addresses from which this node accepts VXLAN packets outside WireGuard.
+    pub senders: Senders,
     /// The routing mesh, if this node is part of it.
     pub mesh: Option<Arc<Mesh>>,
     /// Present while the cluster uses WireGuard.
@@ -35,6 +38,7 @@ impl NodeNetworks {
             node,
             version: 0,
             networks: BTreeMap::new(),
+            senders: Senders::default(),
             mesh: None,
             encryption: None,
             host: None,
@@ -108,6 +112,7 @@ impl NodeNetworks {
             NetworkUpdate::Encryption(update) => {
                 self.encryption = Encryption::apply(self.encryption.take(), update);
             }
+            NetworkUpdate::Senders(senders) => self.senders = senders,
             NetworkUpdate::Left(network) => {
                 self.networks.remove(&network);
                 self.mesh.take_if(|mesh| mesh.network.id == network);

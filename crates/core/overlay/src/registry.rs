@@ -21,6 +21,7 @@ use crate::last_endpoints::LastEndpoints;
 use crate::mesh::{Backend, Mesh, MeshNode, MeshUpdate, is_reachable};
 use crate::replication_link::has_copies;
 use crate::reserved::Reservations;
+use crate::senders::Senders;
 
 /// The endpoints of all networks. A clone is a cheap snapshot.
 #[derive(Debug, Clone)]
@@ -35,6 +36,7 @@ pub struct Registry {
     constrained: OrdSet<TaskId>,
     last_endpoints: LastEndpoints,
     pub(crate) reserved: Reservations,
+    pub(crate) senders: Senders,
     pub(crate) encryption: Option<Encryption>,
     pub(crate) tunnel_users: TunnelUsers,
 }
@@ -86,6 +88,7 @@ impl Registry {
             constrained: OrdSet::new(),
             last_endpoints: LastEndpoints::of(view),
             reserved: Reservations::default(),
+            senders: Senders::of(view).unwrap_or_default(),
         };
 
         for service in view.services().iter() {
@@ -123,7 +126,8 @@ impl Registry {
         let of_encryption = self.observe_encryption(change, view);
         let of_mesh = self.observe_mesh(change, view);
         let of_networks = self.observe_networks(change, view);
-        let changed = of_last_endpoints || of_encryption || of_mesh || of_networks;
+        let of_senders = self.observe_senders(change, view);
+        let changed = of_last_endpoints || of_encryption || of_mesh || of_networks || of_senders;
         if changed {
             self.version = view.version();
         }
@@ -151,6 +155,14 @@ impl Registry {
             }
         }
         !changed.is_empty()
+    }
+
+    fn observe_senders(&mut self, change: &Change, view: &State) -> bool {
+        if !Senders::depend_on(change) {
+            return false;
+        }
+        let before = std::mem::replace(&mut self.senders, Senders::of(view).unwrap_or_default());
+        before != self.senders
     }
 
     fn observe_encryption(&mut self, change: &Change, view: &State) -> bool {

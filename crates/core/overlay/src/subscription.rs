@@ -13,6 +13,7 @@ use crate::encryption::Encryption;
 use crate::mesh::{Mesh, MeshUpdate};
 use crate::registry::{Endpoints, Member, Registry};
 use crate::reserved::NetworkReservations;
+use crate::senders::Senders;
 use crate::update::NetworkUpdate;
 
 /// The maximum number of entries in one update. Each takes a few hundred bytes.
@@ -24,6 +25,7 @@ pub struct NodeSubscription {
     node: NodeId,
     endpoints: BTreeMap<NetworkId, Arc<Endpoints>>,
     reserved: BTreeMap<NetworkId, NetworkReservations>,
+    senders: Senders,
     mesh: Option<Mesh>,
     encryption: Option<Encryption>,
     knows_encryption: bool,
@@ -36,6 +38,7 @@ impl NodeSubscription {
             node,
             endpoints: BTreeMap::new(),
             reserved: BTreeMap::new(),
+            senders: Senders::default(),
             mesh: None,
             encryption: None,
             knows_encryption: true,
@@ -98,7 +101,19 @@ impl NodeSubscription {
 
         self.reserved_updates(registry, &mut updates);
         self.mesh_updates(registry, &mut updates);
+        updates.extend(self.senders_update(registry));
         updates
+    }
+
+    /// A node that is on no network has nothing to protect, and gets the senders with its first.
+    fn senders_update(&mut self, registry: &Registry) -> Option<NetworkUpdate> {
+        let is_on_network = !self.endpoints.is_empty() || self.mesh.is_some();
+        if !is_on_network || self.senders == registry.senders {
+            return None;
+        }
+
+        self.senders = registry.senders.clone();
+        Some(NetworkUpdate::Senders(self.senders.clone()))
     }
 
     fn reserved_updates(&mut self, registry: &Registry, updates: &mut Vec<NetworkUpdate>) {

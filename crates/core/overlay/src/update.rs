@@ -10,6 +10,7 @@ use crate::directory::{Directory, DirectoryEntry};
 use crate::encryption::EncryptionUpdate;
 use crate::mesh::MeshUpdate;
 use crate::reserved::{NetworkReservations, Reservation};
+use crate::senders::Senders;
 
 /// A change of a node's networks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +43,8 @@ pub enum NetworkUpdate {
     Mesh(MeshUpdate),
     /// The WireGuard settings or peers changed.
     Encryption(EncryptionUpdate),
+    /// The addresses of the members changed.
+    Senders(Senders),
     /// The node is not on this network any more.
     Left(NetworkId),
 }

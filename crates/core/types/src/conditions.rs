@@ -18,6 +18,11 @@ pub const ROUTES_MAX: usize = 32;
 /// The maximum number of silent peers that a node reports.
 pub const SILENT_PEERS_MAX: usize = 64;
 
+/// What to do about [`EngineLabel::IgnoresMemoryLimits`].
+pub const ENABLE_MEMORY_LIMITS: &str = "add cgroup_enable=memory to the kernel's command line (on \
+                                        Raspberry Pi OS, in /boot/firmware/cmdline.txt), and \
+                                        reboot";
+
 /// An engine label that swarmd sets. Stock engines set none.
 ///
 /// The value for a full disk names directories and what they lack, such as `/var/lib/docker is
@@ -41,6 +46,10 @@ pub enum EngineLabel {
     AnswersProbes,
     /// The IDs of the nodes that do not answer this node's probes, separated by spaces.
     SilentPeers,
+    /// Present on nodes that can drop the VXLAN packets of machines outside the cluster.
+    FiltersSenders,
+    /// Present if the engine ignores the memory limits of containers.
+    IgnoresMemoryLimits,
     /// The node's current network problem and how to fix it.
     NetworkProblem,
     /// Why the node's executor is unavailable. Such a node reports to the leader without opening a
@@ -88,6 +97,8 @@ impl EngineLabel {
             Self::LinkMtu => "swarm.link-mtu",
             Self::AnswersProbes => "swarm.network-probes",
             Self::SilentPeers => "swarm.silent-peers",
+            Self::FiltersSenders => "swarm.sender-filter",
+            Self::IgnoresMemoryLimits => "swarm.no-memory-limits",
             Self::NetworkProblem => "swarm.network-trouble",
             Self::ExecutorProblem => "swarm.executor-trouble",
             Self::FullEngineDisks => "swarm.full-disk.engine",
@@ -154,6 +165,16 @@ impl<'a> NodeConditions<'a> {
     pub fn silent_peers(self) -> impl Iterator<Item = NodeId> {
         let peers = self.get(EngineLabel::SilentPeers).unwrap_or_default();
         peers.split_whitespace().take(SILENT_PEERS_MAX).filter_map(|id| id.parse().ok())
+    }
+
+    /// See [`EngineLabel::FiltersSenders`]. Nodes before 0.7.0 cannot.
+    pub fn filters_senders(self) -> bool {
+        self.get(EngineLabel::FiltersSenders).is_some()
+    }
+
+    /// See [`EngineLabel::IgnoresMemoryLimits`]. Nodes before 0.7.0 do not report it.
+    pub fn ignores_memory_limits(self) -> bool {
+        self.get(EngineLabel::IgnoresMemoryLimits).is_some()
     }
 
     /// See [`EngineLabel::NetworkProblem`].

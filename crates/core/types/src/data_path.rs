@@ -11,6 +11,10 @@ pub const REQUIREMENTS: &str = "swarmd 0.3.0 with Docker, wireguard-tools, and w
 /// The maximum number of interfaces, and of addresses, that are stored per node.
 pub const LINKS_MAX: usize = 32;
 
+/// The node label with further addresses or subnets from which the node's packets arrive,
+/// separated by commas.
+pub const SOURCES_LABEL: &str = "swarmd.data-path-sources";
+
 /// Whether all networks and the routing mesh are encrypted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum TrafficEncryption {

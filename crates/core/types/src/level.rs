@@ -233,6 +233,16 @@ pub const INNER_VOLUMES: u32 = 6;
 /// taken outside a release, and taken again. Nodes report the writes to superseded copies.
 pub const WRITERS: u32 = 6;
 
+/// A node's record says since which version it has had its spec.
+pub const NODE_SPEC_VERSIONS: u32 = 7;
+
+/// The binding of a login service says whether it is a guess that nobody has confirmed.
+pub const GUESSED_LOGINS: u32 = 7;
+
+/// Nodes filter the senders of VXLAN packets. Nothing is stored for this, but an earlier release
+/// would never update the filter, so it waits until a downgrade is ruled out.
+pub const SENDER_FILTER: u32 = 7;
+
 /// A listing of the cluster state's backups names all repositories of its target.
 pub const REPOSITORY_LISTS: u32 = 6;
 

@@ -89,6 +89,9 @@ pub const CHANGE_REJECTED: &str = "the change was rejected";
 /// Follows the location of a backup repository that does not exist.
 pub const NO_REPOSITORY: &str = "holds no backup of volume";
 
+/// The status of a node that is down because it has left. Clients recognize it.
+pub const HAS_LEFT: &str = "it has left the cluster";
+
 /// Ends the refusal to remove a node that is still a manager. The wording is Docker's.
 pub const MUST_BE_DEMOTED: &str = "It must be demoted to worker before removal";
 

@@ -1,6 +1,7 @@
 //! Nodes: the machines of a cluster.
 
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use crate::capabilities::Capabilities;
@@ -89,6 +90,9 @@ pub struct Node {
     pub meta: Meta,
     /// The user-defined part.
     pub spec: NodeSpec,
+    /// The oldest version of this record that is known to have had the same spec. `None` stands
+    /// for the current version. The cluster state maintains it, like `meta`.
+    pub spec_since: Option<NonZeroU64>,
     /// The description that the node reports.
     pub description: Option<Arc<NodeDescription>>,
     /// The liveness of the node.
@@ -117,6 +121,7 @@ impl Node {
             meta: Meta::default(),
             role: spec.desired_role,
             spec,
+            spec_since: None,
             description: None,
             status: NodeStatus::default(),
             certificate: Certificate::default(),
@@ -126,6 +131,12 @@ impl Node {
             reboot: NodeReboot::default(),
             outages: Outages::default(),
         }
+    }
+
+    /// Returns whether the spec is still the one that a client has read at this version.
+    pub fn has_spec_of(&self, version: u64) -> bool {
+        let oldest = self.spec_since.map_or(self.meta.version, NonZeroU64::get);
+        (oldest..=self.meta.version).contains(&version)
     }
 
     /// Returns the reported host name, which is empty until the node has reported one.

@@ -5,8 +5,15 @@ use crate::host::word_after;
 use crate::namespace::Tool;
 use crate::reserved::{MARK, connection_mark};
 
+/// How `iptables` lists a `FORWARD` chain that passes nothing.
+const ONLY_DROP_POLICY: &str = "-P FORWARD DROP";
+
 const FLUSHED: &str = "the firewall rules of the Docker Engine were flushed, so tasks have no \
                        outside access and published ports may not work; restart the engine";
+
+const LEFTOVER_POLICY: &str = "the Docker Engine uses nftables, but iptables still drops all \
+                               forwarded packets, so tasks have no outside access; run \
+                               `iptables -P FORWARD ACCEPT`";
 
 /// Monitors the engine's rules.
 #[derive(Debug, Clone, Copy, Default)]
@@ -21,24 +28,49 @@ impl Firewall {
     pub(crate) fn check(&mut self, has_mesh: bool) -> Option<String> {
         let forward = Tool::Iptables.run(&["-w", "-S", "FORWARD"]).ok()?;
         let nat = Tool::Iptables.run(&["-w", "-t", "nat", "-S"]).ok()?;
-        self.is_flushed(&forward, &nat, has_mesh).then(|| FLUSHED.to_owned())
+        self.problem(&forward, &nat, has_mesh, || nftables_rules().is_some()).map(str::to_owned)
+    }
+
+    /// Judges the rules of `iptables`. An engine that has changed to its nftables backend has
+    /// removed its own from there, but not the policy that it had set.
+    fn problem(
+        &mut self,
+        forward: &str,
+        nat: &str,
+        has_mesh: bool,
+        uses_nftables: impl FnOnce() -> bool,
+    ) -> Option<&'static str> {
+        if has_engine_rules(nat) || !uses_nftables() {
+            return self.is_flushed(forward, nat, has_mesh).then_some(FLUSHED);
+        }
+
+        self.had_rules = true;
+        (forward.trim() == ONLY_DROP_POLICY).then_some(LEFTOVER_POLICY)
     }
 
     /// Returns whether the rules were flushed. There are two signs: the engine's NAT rules have
     /// disappeared (`nft flush ruleset`), or the mesh is blocked by a `FORWARD` chain that has only
     /// its `DROP` policy left (`iptables -F`).
     fn is_flushed(&mut self, forward: &str, nat: &str, has_mesh: bool) -> bool {
-        let has_rules = nat.lines().any(|rule| rule.ends_with("-j DOCKER"));
+        let has_rules = has_engine_rules(nat);
         self.had_rules |= has_rules;
-        (self.had_rules && !has_rules) || (has_mesh && forward.trim() == "-P FORWARD DROP")
+        (self.had_rules && !has_rules) || (has_mesh && forward.trim() == ONLY_DROP_POLICY)
     }
+}
+
+fn has_engine_rules(nat: &str) -> bool {
+    nat.lines().any(|rule| rule.ends_with("-j DOCKER"))
+}
+
+/// Returns the table of the engine's nftables backend, if it exists. Runs `nft`.
+fn nftables_rules() -> Option<String> {
+    Tool::Nft.run(&["list", "table", "ip", "docker-bridges"]).ok()
 }
 
 /// Describes the problem if the engine's nftables backend drops mesh traffic. Any table can drop a
 /// packet, so the mesh's own rules cannot override it. Runs `nft`.
 pub(crate) fn blocked_mesh() -> Option<String> {
-    let table = Tool::Nft.run(&["list", "table", "ip", "docker-bridges"]).ok()?;
-    drops_mesh(&table).then(|| {
+    drops_mesh(&nftables_rules()?).then(|| {
         format!(
             "the nftables firewall of the Docker Engine drops connections to published ports, so \
              tasks here get none; set \"bridge-accept-fwmark\": \"{}\" in daemon.json, and \
@@ -89,6 +121,18 @@ mod tests {
             assert_eq!(firewall.is_flushed(open, nat, false), is_flushed);
         }
         assert!(firewall.is_flushed("-P FORWARD DROP\n", rules, true));
+    }
+
+    #[test]
+    fn a_change_to_the_nftables_backend_is_not_a_flush() {
+        let open = "-P FORWARD ACCEPT\n";
+        let mut firewall = Firewall::default();
+        assert_eq!(firewall.problem(open, "-A OUTPUT -j DOCKER\n", true, || false), None);
+
+        let closed = "-P FORWARD DROP\n";
+        assert_eq!(firewall.problem(closed, "", true, || true), Some(LEFTOVER_POLICY));
+        assert_eq!(firewall.problem(open, "", true, || true), None);
+        assert_eq!(firewall.problem(open, "", true, || false), Some(FLUSHED));
     }
 
     #[test]

@@ -15,6 +15,8 @@
 //! | `listeners` | reaches servers that listen only on their host name |
 //! | `mtu` | fits packets to a small link |
 //! | `dns` | the DNS server of each network |
+//! | `nominal_gateway` | makes older engines forward the DNS queries of internal networks |
+//! | `sender_filter` | drops the VXLAN packets of machines outside the cluster |
 //! | `uplink`, `family` | external IPv6 connectivity |
 //! | `floating` | the floating addresses of the ingress |
 //! | `sealed` | the link on which previews with data can only answer |
@@ -45,6 +47,7 @@ mod listeners;
 mod mesh;
 mod mtu;
 mod namespace;
+mod nominal_gateway;
 mod plane;
 mod plugin;
 mod ports;
@@ -57,6 +60,7 @@ mod return_path;
 mod script;
 pub mod sealed;
 mod segment;
+mod sender_filter;
 mod silence;
 mod uplink;
 mod wireguard;
@@ -68,11 +72,12 @@ pub use family::has_ipv6;
 pub use host::{address_of, interface_mtu, is_own_interface, outbound_mtu, routes};
 pub use listeners::{ContainerPort, follow_listeners, listens_only_on_loopback};
 pub use namespace::CommandError;
+pub use nominal_gateway::remove_nominal_gateway;
 pub use plane::{LazyPlane, Plane};
 pub use plugin::{
-    ADDRESS_OPTION, ATTACHMENT_OPTION, AttachmentHandler, DRIVER, DockerPlugin, GrantedAddress,
-    HandlerFuture, IPV6_ADDRESS_OPTION, NETWORK_OPTION, NO_OWN_MAC, PLUGIN_DIR, PluginError,
-    TASK_OPTION, TRY_AGAIN,
+    ADDRESS_OPTION, ATTACHMENT_OPTION, AttachmentHandler, DRIVER, DockerPlugin, GATEWAY_OPTION,
+    GrantedAddress, HandlerFuture, IPV6_ADDRESS_OPTION, NETWORK_OPTION, NO_OWN_MAC, PLUGIN_DIR,
+    PluginError, TASK_OPTION, TRY_AGAIN,
 };
 pub use ports::Ports;
 pub use process::ProcessStage;

@@ -45,6 +45,7 @@ use crate::problems::{self, Problems, Topic};
 use crate::process::{Process, ProcessStage, Running};
 use crate::replication_link::{self, ReplicationLink};
 use crate::segment::{self, Segment};
+use crate::sender_filter::{self, SenderFilter};
 use crate::silence::Silence;
 use crate::uplink::{self, Uplinks};
 use crate::{dns, drain, family, host, wireguard};
@@ -232,6 +233,7 @@ impl Plane {
             }
         }
         EngineLabel::AnswersProbes.set(&mut engine.labels, "1");
+        EngineLabel::FiltersSenders.set(&mut engine.labels, "1");
 
         let silent: Vec<_> =
             self.silence.lasting().iter().take(SILENT_PEERS_MAX).map(NodeId::to_string).collect();
@@ -353,6 +355,7 @@ pub(crate) async fn remove_all() -> Result<(), CommandError> {
     wireguard::remove_all().await;
     uplink::remove().await;
     crate::sealed::remove().await;
+    sender_filter::remove().await;
 
     mesh.and(ports)?;
     if is_clean {
@@ -458,6 +461,7 @@ struct Reconciler {
     uplinks: Uplinks,
     link: Link,
     firewall: Firewall,
+    sender_filter: SenderFilter,
     changes: ChangeWatch,
     /// Whether the obsolete networks of an earlier process are gone.
     are_leftovers_removed: bool,
@@ -473,6 +477,7 @@ impl Reconciler {
             uplinks: Uplinks::default(),
             link: Link::default(),
             firewall: Firewall::default(),
+            sender_filter: SenderFilter::default(),
             changes: ChangeWatch::routing().with_firewall(),
             are_leftovers_removed: false,
             problems,
@@ -527,8 +532,13 @@ impl Reconciler {
             self.are_leftovers_removed = segment::remove_others(&vnis).await;
         }
 
+        let error = self.sender_filter.apply(attached).await.err();
+        let mut is_done = error.is_none();
+        let problem = error.map(|error| format!("cannot filter the senders of VXLAN: {error}"));
+        self.problems.set(Topic::Senders, problem);
+
         let link_mtu = self.link.mtu(attached).await;
-        let mut is_done = self.close_obsolete_networks(attached).await;
+        is_done &= self.close_obsolete_networks(attached).await;
         is_done &= self.apply_networks(attached, link_mtu).await;
 
         let running = self.channels.running.borrow_and_update().clone();
@@ -660,6 +670,7 @@ impl Reconciler {
         }
 
         self.gateway.check().await;
+        self.sender_filter.check().await;
         self.uplinks.invalidate();
         self.link.invalidate();
         self.firewall =

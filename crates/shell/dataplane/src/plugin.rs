@@ -48,6 +48,9 @@ pub const ADDRESS_OPTION: &str = "swarmd.address";
 /// Endpoint option with the IPv6 address of the task, on a dual-stack network.
 pub const IPV6_ADDRESS_OPTION: &str = "swarmd.ipv6-address";
 
+/// Endpoint option with an address that the engine is to take for the container's gateway.
+pub const GATEWAY_OPTION: &str = "swarmd.gateway";
+
 /// Endpoint option with the id of the task. Containers of older versions lack it.
 pub const TASK_OPTION: &str = "swarmd.task";
 
@@ -279,6 +282,8 @@ struct Endpoint {
     network: NetworkId,
     address: Ipv4Addr,
     task: Option<TaskId>,
+    /// See [`GATEWAY_OPTION`].
+    gateway: Option<Ipv4Addr>,
     is_attachment: bool,
 }
 
@@ -427,7 +432,9 @@ impl Driver {
             );
         };
 
-        let state = Endpoint { network, address, task, is_attachment: attachment.is_some() };
+        let gateway = string_field(options, GATEWAY_OPTION).parse().ok();
+        let state =
+            Endpoint { network, address, task, gateway, is_attachment: attachment.is_some() };
         self.endpoints().insert(endpoint.to_owned(), state);
 
         let mut interface = json!({ "Address": cidr, "MacAddress": mac(address) });
@@ -452,7 +459,7 @@ impl Driver {
 
     async fn join(&self, endpoint: &str) -> Result<Value, String> {
         let state = self.endpoints().get(endpoint).copied();
-        let Some(Endpoint { network, address, task, is_attachment }) = state else {
+        let Some(Endpoint { network, address, task, gateway, is_attachment }) = state else {
             return Err(format!("swarmd was started again meanwhile; {TRY_AGAIN}"));
         };
 
@@ -465,7 +472,11 @@ impl Driver {
         }
 
         let name = self.ports.add(endpoint, task, network, address).await?;
-        Ok(json!({ "InterfaceName": { "SrcName": name, "DstPrefix": "eth" } }))
+        let mut joined = json!({ "InterfaceName": { "SrcName": name, "DstPrefix": "eth" } });
+        if let Some(gateway) = gateway {
+            joined["Gateway"] = gateway.to_string().into();
+        }
+        Ok(joined)
     }
 
     fn endpoints(&self) -> std::sync::MutexGuard<'_, HashMap<String, Endpoint>> {

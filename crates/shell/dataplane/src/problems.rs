@@ -21,6 +21,7 @@ pub(crate) enum Topic {
     EncryptedPeers,
     ReplicationLink,
     BlockedMesh,
+    Senders,
     Networks,
     Uplinks,
     Mesh,

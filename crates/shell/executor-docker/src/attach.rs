@@ -77,6 +77,7 @@ struct AttachmentRequest {
     has_nameservers: bool,
     /// The network's DNS server.
     resolver: String,
+    is_internal: bool,
 }
 
 impl AttachmentRequest {

@@ -7,6 +7,7 @@ use types::node::{EngineDescription, NodeDescription, Platform, PluginDescriptio
 use types::{Capability, EngineLabel, GenericResource, Labels, Resources};
 
 use crate::engine::ApiVersion;
+use crate::quirks::Quirks;
 use crate::secret_files::IdOffset;
 
 /// The first API that lists CDI devices, that of Docker 28.2.
@@ -43,6 +44,9 @@ pub(crate) fn description(
     if !images.is_empty() {
         EngineLabel::Images.set(&mut labels, images);
     }
+    if info.memory_limit == Some(false) {
+        EngineLabel::IgnoresMemoryLimits.set(&mut labels, "1");
+    }
 
     NodeDescription {
         hostname: info.name.unwrap_or_default(),
@@ -61,6 +65,15 @@ pub(crate) fn description(
             plugins,
         },
         ..NodeDescription::default()
+    }
+}
+
+/// Adds the cluster's default log driver for Podman, which accepts it but does not list it.
+pub(crate) fn add_unlisted_drivers(engine: &mut EngineDescription, quirks: Quirks) {
+    let name = types::defaults::log_rotation().name;
+    let driver = Plugin::from(PluginDescription { kind: "Log".to_owned(), name });
+    if quirks.is_podman && !engine.plugins.iter().any(|listed| *listed == driver) {
+        engine.plugins.push(driver);
     }
 }
 
@@ -191,6 +204,30 @@ mod tests {
         assert_eq!(described.engine.labels["swarm.images"], "redis:7");
         let names: Vec<_> = described.engine.plugins.iter().map(Plugin::name).collect();
         assert_eq!(names, ["json-file", "local"]);
+    }
+
+    #[test]
+    fn podman_offers_the_default_log_driver_although_it_does_not_list_it() {
+        let drivers = |component: &str| {
+            let info = r#"{"Plugins":{"Log":["k8s-file","journald"]}}"#;
+            let mut node = description(serde_json::from_str(info).unwrap(), String::new(), vec![]);
+            let version = format!(r#"{{"Components":[{{"Name":"{component}","Version":"5"}}]}}"#);
+            let quirks = Quirks::of(&serde_json::from_str(&version).unwrap());
+
+            add_unlisted_drivers(&mut node.engine, quirks);
+            node.engine.plugins.iter().map(Plugin::name).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(drivers("Podman Engine"), "journald k8s-file json-file");
+        assert_eq!(drivers("Engine"), "journald k8s-file");
+    }
+
+    #[test]
+    fn only_an_engine_that_says_so_counts_as_ignoring_memory_limits() {
+        for (memory_limit, ignores) in [(Some(false), true), (Some(true), false), (None, false)] {
+            let info = SystemInfo { memory_limit, ..SystemInfo::default() };
+            let described = description(info, String::new(), vec![]);
+            assert_eq!(described.engine.conditions().ignores_memory_limits(), ignores);
+        }
     }
 
     #[test]

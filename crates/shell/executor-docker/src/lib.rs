@@ -31,6 +31,7 @@ mod local_networks;
 mod logins;
 mod logs;
 mod networks;
+mod open_files;
 mod plugins;
 mod quirks;
 mod repeated_lines;
@@ -199,6 +200,7 @@ impl Executor for DockerExecutor {
 
             let facts = describe::facts(&info, self.engine.api());
             let mut description = describe::description(info, images, drivers);
+            describe::add_unlisted_drivers(&mut description.engine, self.engine.quirks());
             self.lifecycle.offer.describe(facts, &mut description);
             self.networks.describe(&self.engine, &mut description.engine, is_rootless);
             self.disk.describe(&mut description.engine.labels);

@@ -48,13 +48,13 @@ use crate::image::{self, Images, PullPolicy};
 use crate::info::InfoCache;
 use crate::inspect::{Phase, task_of};
 use crate::limiter::CallLimiter;
-use crate::networks::Networks;
+use crate::networks::{Networks, remove_nominal_gateway};
 use crate::secret_files::FileStore;
 use crate::tasks::{Entry, Observed, TaskTable};
 use crate::volumes::check::{check_image_volumes, check_mounts};
 use crate::volumes::empty::EmptyVolumes;
 use crate::volumes::{adopt, copies::Copies, gate::Gate, host_path, seed::Seeder, writers};
-use crate::{describe, exec, logs, spec};
+use crate::{describe, exec, logs, open_files, spec};
 
 /// The number of concurrent inspections when the agent starts.
 const INSPECTIONS_IN_FLIGHT_MAX: usize = 8;
@@ -209,6 +209,7 @@ impl Lifecycle {
         spec::add_search_domains(&mut body, run, &crate::dns_search::node_resolv_conf());
         spec::fit_cpus(&mut body, self.nano_cpus.load(Ordering::Relaxed));
         spec::keep_log_driver(&mut body, run, self.info.last().as_deref());
+        Box::pin(open_files::raise(&mut body, &self.engine, self.info.last())).await;
 
         self.check_files(run)?;
         let follow_tag = self.images.follow_tag(&self.engine, &run.task, &mut expanded, self.pull);
@@ -389,6 +390,10 @@ impl Lifecycle {
         loop {
             changes.mark_unchanged();
             let phase = self.phase(run.id()).await?.ok_or(ExecError::NotFound(run.id()))?;
+            if let Some(container) = container_of(phase.clone()) {
+                Box::pin(remove_nominal_gateway(run, container.pid)).await?;
+            }
+
             match phase {
                 Phase::Running(started) => {
                     if Box::pin(self.stop_if_never_ready(run, &started.container)).await? {

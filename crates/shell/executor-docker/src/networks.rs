@@ -22,7 +22,7 @@ use types::{EngineLabel, Network, TaskId};
 use crate::attach::Attachments;
 use crate::engine::{Engine, is_not_found};
 use crate::quirks::API_INTERFACE_SYSCTLS;
-use crate::spec::{Endpoint, endpoints};
+use crate::spec::{Endpoint, endpoints, nominal_gateway};
 
 /// The label of an engine network that holds the ID of the cluster network.
 pub const LABEL_NETWORK_ID: &str = "com.docker.swarm.network.id";
@@ -277,6 +277,16 @@ impl Networks {
         }
         Ok(())
     }
+}
+
+/// Takes the route of its nominal gateway from a task that has begun to run. Idempotent. It does
+/// not ask for the engine's version, which may have changed since the container was created.
+pub(crate) async fn remove_nominal_gateway(run: &TaskRun, pid: i32) -> Result<(), ExecError> {
+    let Some(gateway) = nominal_gateway(&endpoints(run)?) else {
+        return Ok(());
+    };
+    let removed = dataplane::remove_nominal_gateway(pid, gateway).await;
+    removed.map_err(|why| ExecError::retry(format!("cannot remove the default route: {why}")))
 }
 
 /// Removes the networks of the cluster from the kernel, if the engine is on this machine.

@@ -7,6 +7,10 @@ use crate::engine::ApiVersion;
 /// The first API that creates a container on several networks.
 pub(crate) const API_SEVERAL_ENDPOINTS: ApiVersion = ApiVersion(1, 44);
 
+/// The API of Docker 26. Earlier engines may forward no DNS query of a container without a gateway.
+/// Distributions have added that behavior without a new version number.
+pub(crate) const API_FORWARDS_WITHOUT_GATEWAY: ApiVersion = ApiVersion(1, 45);
+
 /// The first API with sysctls for each network interface.
 pub(crate) const API_INTERFACE_SYSCTLS: ApiVersion = ApiVersion(1, 46);
 

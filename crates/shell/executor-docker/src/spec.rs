@@ -14,11 +14,12 @@ use types::one_off::OneOff;
 use types::{ContainerSpec, Labels, defaults};
 
 use crate::engine::ApiVersion;
+use crate::quirks::API_FORWARDS_WITHOUT_GATEWAY;
 use crate::secret_files::PlacedFile;
 
 pub(crate) use host::keep_log_driver;
 pub(crate) use network::{
-    Endpoint, add_search_domains, endpoints, entry_ports, host_ports, port_key,
+    Endpoint, add_search_domains, endpoints, entry_ports, host_ports, nominal_gateway, port_key,
 };
 
 /// The kernel's limit on the length of a host name.
@@ -60,8 +61,11 @@ pub(crate) fn create_body(
     mounts::add(&mut host_config, spec, files, api, has_selinux)?;
     network::add(&mut host_config, run, &ports)?;
 
-    let endpoints = endpoints(run)?;
+    let mut endpoints = endpoints(run)?;
     network::add_cluster_dns(&mut host_config, &endpoints);
+    if api < API_FORWARDS_WITHOUT_GATEWAY {
+        network::add_nominal_gateway(&mut endpoints);
+    }
     let networking_config = endpoints.into_iter().next().map(|first| NetworkingConfig {
         endpoints_config: Some(HashMap::from([(first.name, first.settings)])),
     });

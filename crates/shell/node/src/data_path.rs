@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dataplane::{LazyPlane, Plane};
+use dataplane::{ChangeWatch, LazyPlane, Plane};
 use overlay::NodeNetworks;
 use rpc::v1::networks_client::NetworksClient;
 use tokio::sync::watch;
@@ -32,6 +32,10 @@ const PENDING_PERIOD: Duration = Duration::from_secs(1);
 /// How often a report is repeated when no change is pending. Each report makes the leader check
 /// whether the node's key is due for rotation.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
+
+/// How often the node looks for a change of its addresses. Other nodes drop its packets from a new
+/// one until it has reported that.
+const LINKS_PERIOD: Duration = Duration::from_secs(2);
 
 /// The polling interval until the data plane has received its networks.
 const START_PERIOD: Duration = Duration::from_millis(200);
@@ -60,6 +64,11 @@ fn links() -> Links {
         .map(if_addrs::Interface::ip)
         .collect();
     Links { interfaces: names.into_iter().collect(), addresses: addresses.into_iter().collect() }
+}
+
+/// Returns a public address of one of the machine's interfaces.
+pub(crate) fn public_address() -> Option<IpAddr> {
+    links().addresses.into_iter().find(|address| ingress_entry::eligibility::is_public(*address))
 }
 
 /// Returns the MTU of the link that carries the traffic of tasks. `addr` is the data path address
@@ -214,13 +223,15 @@ async fn send_reports(
     };
 
     let mut client = NetworksClient::new(channel);
+    let mut changes = ChangeWatch::interfaces();
     loop {
         let report = tunnel.borrow_and_update().clone();
         let ip = addr.and_then(|addr| addr.parse().ok().or_else(|| local_address(addr)));
+        let links = links();
         let request = ReportDataPathRequest {
             addr: ip.map(|ip| ip.to_string()).unwrap_or_default(),
             tunnel: report.as_ref().map(Into::into),
-            links: Some((&links()).into()),
+            links: Some((&links).into()),
         };
 
         match client.report_data_path(request).await {
@@ -233,8 +244,21 @@ async fn send_reports(
 
         let is_pending = report.is_some_and(|report| report.is_pending);
         let period = if is_pending { PENDING_PERIOD } else { IDLE_PERIOD };
-        if let Ok(Err(_ended)) = timeout(period, tunnel.changed()).await {
-            return Ok(());
+        tokio::select! {
+            changed = timeout(period, tunnel.changed()) => if let Ok(Err(_ended)) = changed {
+                return Ok(());
+            },
+            () = links_changed(&links, &mut changes) => {}
+        }
+    }
+}
+
+/// Completes when the machine's interfaces or addresses differ from the reported ones.
+async fn links_changed(reported: &Links, changes: &mut ChangeWatch) {
+    loop {
+        sleep(LINKS_PERIOD).await;
+        if changes.is_check_due() && links() != *reported {
+            return;
         }
     }
 }

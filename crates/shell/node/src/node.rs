@@ -69,6 +69,8 @@ pub struct Ready {
     pub advertise_addr: String,
     /// The machine's other IPv4 addresses, if the advertise address was detected.
     pub other_addrs: Vec<String>,
+    /// A public address of this machine, if it has just created a cluster without encryption.
+    pub exposed_addr: Option<std::net::IpAddr>,
     /// The worker and manager join tokens, if this node has just created the cluster.
     pub join_tokens: Option<(String, String)>,
     /// The unlock key, if this node has just created a cluster with autolock.
@@ -103,6 +105,8 @@ pub struct Node {
     proxy_dir: std::path::PathBuf,
     departure: agent::Departure,
     is_new_cluster: bool,
+    /// Whether it creates a cluster that does not encrypt its traffic.
+    starts_cleartext: bool,
     resumed: bool,
     restored: Option<Restored>,
 }
@@ -549,6 +553,7 @@ impl Node {
             plane: config.plane.clone(),
             proxy_dir: ingress::dir(&worker_dir),
             is_new_cluster: matches!(config.start, Start::Init),
+            starts_cleartext: matches!(config.start, Start::Init) && !config.data_path.encrypt,
             resumed: matches!(config.start, Start::Run { .. }),
             restored: startup.restored,
         })
@@ -589,12 +594,14 @@ impl Node {
         }
 
         let identity = self.credentials.identity();
+        let has_open_networks = self.starts_cleartext && self.plane.get().is_some();
         Ok(Ready {
             cluster_id: identity.cluster_id,
             node_id: identity.node_id,
             role: identity.role,
             advertise_addr: self.addresses.advertise.clone(),
             other_addrs: data_path::alternatives(&self.addresses),
+            exposed_addr: if has_open_networks { data_path::public_address() } else { None },
             join_tokens: self.join_tokens(),
             unlock_key: if self.is_new_cluster { self.key_store.unlock_key() } else { None },
             restored: self.restored.clone(),

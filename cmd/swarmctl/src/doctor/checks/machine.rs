@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use types::Timestamp;
+use types::conditions::ENABLE_MEMORY_LIMITS;
 use wire::swarm::v1::{EngineFacts, Examination, FileSystemFacts};
 
 use super::name_of;
@@ -64,6 +65,10 @@ pub(super) fn evaluate(
     }
     if let Some(facts) = &node.engine {
         check_engine(facts, &mut report.check(Check::Engines, name));
+    }
+    if evidence.survey.nodes.iter().any(|node| node.id == id && node.ignores_memory_limits) {
+        let problem = "the kernel's memory controller is off, so memory limits have no effect";
+        report.check(Check::Engines, name).warn(problem.into(), ENABLE_MEMORY_LIMITS);
     }
 }
 
@@ -165,22 +170,16 @@ fn check_engine(engine: &EngineFacts, recorder: &mut Recorder<'_>) {
         return recorder.warn(problem, "install Docker Engine on this node");
     }
 
-    if engine.firewall_backend.starts_with("nftables") {
-        let problem = "the engine's nftables backend drops the traffic of the routing mesh";
-        let fix = "set \"firewall-backend\" to \"iptables\" in /etc/docker/daemon.json, and \
-                   restart Docker";
-        recorder.fail(problem.into(), fix);
-    }
-
     if breaks_internal_dns(version) {
         let problem = format!(
-            "Docker {version} does not resolve service names for containers that are only on \
+            "Docker {version} may not resolve service names for containers that are only on \
              internal networks"
         );
         recorder.warn(problem, "upgrade Docker to 26.1.3 or newer");
     }
 }
 
+/// Debian's 20.10 has the same fault, but nodes are known to get around it there.
 fn breaks_internal_dns(version: &str) -> bool {
     let mut numbers = version.split(['.', '+', '-']).map(str::parse::<u32>);
     let mut next = || numbers.next().and_then(Result::ok);

@@ -1,7 +1,6 @@
 //! Checks a node's connectivity to other nodes, and its kernel's network settings.
 
-use std::net::IpAddr;
-
+use ingress_entry::eligibility::is_public;
 use wire::swarm::v1::{Examination, KernelFacts, PeerProbe, SurveyedNode};
 
 use super::{listed, name_of};
@@ -100,26 +99,26 @@ pub(super) fn evaluate_cluster(evidence: &Evidence, report: &mut DoctorReport) {
 /// note, because a firewall in front of them cannot be seen from inside the cluster.
 fn cleartext_note(evidence: &Evidence) -> Option<String> {
     let survey = &evidence.survey;
-    let exposed = survey.nodes.iter().filter(|node| node.ip.parse().is_ok_and(is_public));
+    let is_exposed =
+        |node: &&SurveyedNode| node.has_public_interface || node.ip.parse().is_ok_and(is_public);
+    let exposed = survey.nodes.iter().filter(is_exposed);
     let names: Vec<_> = exposed.map(|node| name_of(evidence, &node.id)).collect();
     if survey.encrypts_traffic || names.is_empty() {
         return None;
     }
 
+    let risk = match survey.unfiltered_reason.as_deref() {
+        Some("") => "whoever forges the address of a node can send into your networks".to_owned(),
+        Some(reason) => format!("anybody can enter your networks ({reason})"),
+        None => "anybody can enter your networks".to_owned(),
+    };
     Some(format!(
-        "Traffic between tasks uses the public address of {} without encryption, so whoever \
-         reaches {}/udp there can enter your networks; see \"Encrypt traffic between tasks\" in \
-         the manual.",
+        "Traffic between tasks is accepted at the public address of {} without encryption. Unless \
+         a firewall closes {}/udp there, {risk}; see \"Encrypt traffic between tasks\" in the \
+         manual.",
         listed(&names),
         survey.data_path_port
     ))
-}
-
-fn is_public(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        IpAddr::V4(v4) => !provision::is_private(v4),
-        IpAddr::V6(v6) => !(v6.is_unique_local() || v6.is_unicast_link_local() || v6.is_loopback()),
-    }
 }
 
 fn proxy_ports(evidence: &Evidence, name: &str, node: &Examination, report: &mut DoctorReport) {

@@ -188,6 +188,22 @@ fn cleartext_between_public_addresses_is_named_but_fails_no_strict_run() {
 }
 
 #[test]
+fn the_note_about_a_public_interface_says_whether_senders_are_checked() {
+    for (reason, expected) in [
+        (Some(""), "forges the address of a node"),
+        (Some("node c is behind NAT"), "anybody can enter your networks (node c is behind NAT)"),
+        (None, "anybody can enter your networks;"),
+    ] {
+        let mut evidence = healthy();
+        evidence.survey.nodes[1].has_public_interface = true;
+        evidence.survey.unfiltered_reason = reason.map(str::to_owned);
+
+        let notes = evaluate(&evidence).notes.concat();
+        assert!(notes.contains("public address of b") && notes.contains(expected), "{notes}");
+    }
+}
+
+#[test]
 fn ignores_a_lost_untunneled_probe_if_the_peer_uses_the_port() {
     for (is_used, expected) in [(false, "warning: a: no answer from b"), (true, "")] {
         finds(expected, |e| {
@@ -237,7 +253,8 @@ fn reports_engines_with_known_problems() {
     }
     finds("Podman", |e| engine(e).is_podman = true);
     finds("kernel 6.8 has no drbd", |e| node(e, "b").kernel_without_drbd = "6.8".into());
-    finds("nftables", |e| engine(e).firewall_backend = "nftables".into());
+    finds("", |e| engine(e).firewall_backend = "nftables".into());
+    finds("cgroup_enable=memory", |e| e.survey.nodes[1].ignores_memory_limits = true);
     finds("26.1.3 or newer", |e| engine(e).version = "25.0.5+dfsg".into());
     finds("", |e| engine(e).version = "26.1.3".into());
 }

@@ -114,7 +114,7 @@ impl World {
     /// Gives a service the binding that release 0.5.0 has stored for the host `server`.
     fn store_binding(&mut self, name: &str, login: &str) {
         let mut service = Service::clone(&self.service(name));
-        let binding = Binding { service: login.into(), since: Timestamp::ZERO };
+        let binding = Binding { service: login.into(), since: Timestamp::ZERO, is_guess: false };
         service.guards.bindings.insert("server".into(), binding);
         self.store(Action::Update(service.into()));
     }

@@ -309,6 +309,7 @@ pub fn routes(
         let logins = resolver.logins(Scope::of(service), route).into_values();
         status.login_services = logins.filter(|name| !name.is_empty()).collect();
         status.login_unconfirmed = resolver.needs_confirmation(Scope::of(service), route);
+        status.login_guess = resolver.guess(Scope::of(service), route).unwrap_or_default();
 
         let recent = traffic(service.id, &route.address());
         of_route(state, (service, route), recent, status)

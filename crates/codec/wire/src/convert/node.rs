@@ -80,6 +80,7 @@ impl TryFrom<api::Node> for Node {
             role: enumeration::<api::NodeRole, _>("role", node.role)?,
             attachments: list("attachments", node.attachments)?,
             vxlan_udp_port: node.vxlanudp_port,
+            spec_since: None,
             data_path: types::data_path::DataPath::default(),
             reboot: types::reboot::NodeReboot::default(),
             outages: types::impairment::Outages::default(),

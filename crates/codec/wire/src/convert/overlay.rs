@@ -233,6 +233,10 @@ pub fn network_news(message: v1::NetworkNews) -> Result<Option<NetworkUpdate>> {
     Ok(Some(match message.news {
         None => return Ok(None),
         Some(Payload::Encryption(news)) => NetworkUpdate::Encryption(news.try_into()?),
+        Some(Payload::Senders(senders)) => {
+            let subnets = senders.subnets.iter().map(|text| addr("senders.subnets", text));
+            NetworkUpdate::Senders(subnets.collect::<Result<_>>()?)
+        }
         Some(Payload::Left(network)) => NetworkUpdate::Left(id("left", &network)?),
         Some(Payload::Joined(joined)) => {
             let network: Network = required("joined.network", joined.network)?;
@@ -285,6 +289,9 @@ impl From<&NetworkUpdate> for v1::NetworkNews {
                 backends: mesh.backends.iter().map(backend).collect(),
             }),
             NetworkUpdate::Encryption(news) => Payload::Encryption(news.into()),
+            NetworkUpdate::Senders(senders) => Payload::Senders(v1::SendersChanged {
+                subnets: senders.subnets().iter().map(ToString::to_string).collect(),
+            }),
             NetworkUpdate::Left(network) => Payload::Left(network.to_string()),
         };
         Self { news: Some(news), more: false, version: 0 }

@@ -1143,6 +1143,9 @@ pub struct LoginBindingRecord {
     pub service: ::prost::alloc::string::String,
     #[prost(fixed64, tag = "3")]
     pub since_ns: u64,
+    /// Nobody has confirmed the service.
+    #[prost(bool, tag = "1640")]
+    pub is_guess: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskRoutesRecord {
@@ -1425,6 +1428,9 @@ pub struct NodeRecord {
     pub data_path: ::core::option::Option<DataPathRecord>,
     #[prost(message, optional, tag = "930")]
     pub reboot: ::core::option::Option<NodeRebootRecord>,
+    /// The oldest version of the record that is known to have had this spec; 0 for the current one.
+    #[prost(uint64, tag = "1640")]
+    pub spec_since: u64,
     /// When its latest outages began, oldest first.
     #[prost(fixed64, repeated, tag = "1140")]
     pub outages_ns: ::prost::alloc::vec::Vec<u64>,
@@ -1691,6 +1697,9 @@ pub struct FormerBindingRecord {
     pub host: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub service: ::prost::alloc::string::String,
+    /// Nobody had confirmed the service.
+    #[prost(bool, tag = "1640")]
+    pub is_guess: bool,
 }
 /// A stack whose routes answer with a notice.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4493,6 +4502,10 @@ pub struct SurveyResponse {
     /// 0 unless the nodes run WireGuard.
     #[prost(uint32, tag = "112")]
     pub wireguard_port: u32,
+    /// Why some node accepts VXLAN packets from any address, with the remedy. Empty if none does.
+    /// Absent before 0.7.0.
+    #[prost(string, optional, tag = "1640")]
+    pub unfiltered_reason: ::core::option::Option<::prost::alloc::string::String>,
     /// The overlay networks with the largest packets, at most 100.
     #[prost(message, repeated, tag = "270")]
     pub networks: ::prost::alloc::vec::Vec<SurveyedNetwork>,
@@ -4557,6 +4570,11 @@ pub struct SurveyedNode {
     pub may_send_cleartext: bool,
     #[prost(bool, tag = "272")]
     pub is_disconnected: bool,
+    /// It takes part in overlay networks, and one of its interfaces has a public address.
+    #[prost(bool, tag = "1640")]
+    pub has_public_interface: bool,
+    #[prost(bool, tag = "1641")]
+    pub ignores_memory_limits: bool,
     /// It only votes, and is always drained.
     #[prost(bool, tag = "1180")]
     pub is_witness: bool,
@@ -5802,6 +5820,9 @@ pub struct RouteStatus {
     /// Whether somebody has to say which login service is meant. `problem` has the details.
     #[prost(bool, tag = "1001")]
     pub login_unconfirmed: bool,
+    /// Describes a login service that the route asks on a guess, until somebody confirms it.
+    #[prost(string, tag = "1640")]
+    pub login_guess: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchProxyTableRequest {}
@@ -6296,7 +6317,7 @@ pub struct NetworkNews {
     /// When nothing more follows: the version of the cluster state that the news are from.
     #[prost(uint64, tag = "111")]
     pub version: u64,
-    #[prost(oneof = "network_news::News", tags = "1, 2, 3, 5, 6, 110")]
+    #[prost(oneof = "network_news::News", tags = "1, 2, 3, 5, 6, 1640, 110")]
     pub news: ::core::option::Option<network_news::News>,
 }
 /// Nested message and enum types in `NetworkNews`.
@@ -6314,6 +6335,8 @@ pub mod network_news {
         Mesh(super::MeshChanged),
         #[prost(message, tag = "6")]
         Reserved(super::NamesReserved),
+        #[prost(message, tag = "1640")]
+        Senders(super::SendersChanged),
         #[prost(message, tag = "110")]
         Encryption(super::EncryptionChanged),
     }
@@ -6338,6 +6361,13 @@ pub struct NetworkChanged {
     /// Addresses that nobody has any more.
     #[prost(string, repeated, tag = "3")]
     pub gone: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The addresses from which the node accepts VXLAN packets outside WireGuard.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SendersChanged {
+    /// All of them, in CIDR notation. Empty while some are unknown, and the node then accepts any.
+    #[prost(string, repeated, tag = "1")]
+    pub subnets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Names that the services of stacks keep on a network, also while they have no task.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -11,6 +11,7 @@ pub(super) fn guards(guards: &Guards) -> v1::GuardsRecord {
         host: host.clone(),
         service: binding.service.clone(),
         since_ns: binding.since.0,
+        is_guess: binding.is_guess,
     });
     let task_routes = guards.task_routes.iter().map(|entry| v1::TaskRoutesRecord {
         spec_versions: entry.spec_versions.iter().copied().collect(),
@@ -30,7 +31,8 @@ fn route(resolved: &ResolvedRoute) -> v1::ResolvedRouteRecord {
 
 pub(super) fn read_guards(record: v1::GuardsRecord) -> Result<Guards> {
     let bindings = record.bindings.into_iter().map(|binding| {
-        (binding.host, Binding { service: binding.service, since: Timestamp(binding.since_ns) })
+        let v1::LoginBindingRecord { host, service, since_ns, is_guess } = binding;
+        (host, Binding { service, since: Timestamp(since_ns), is_guess })
     });
     let task_routes = record.task_routes.into_iter().map(read_task_routes);
 
@@ -52,16 +54,17 @@ fn read_route(record: v1::ResolvedRouteRecord) -> Result<ResolvedRoute> {
 }
 
 pub(super) fn former_binding(binding: &FormerBinding) -> v1::FormerBindingRecord {
-    let FormerBinding { holder, stack, host, service } = binding.clone();
-    v1::FormerBindingRecord { holder, stack, host, service }
+    let FormerBinding { holder, stack, host, service, is_guess } = binding.clone();
+    v1::FormerBindingRecord { holder, stack, host, service, is_guess }
 }
 
 pub(super) fn read_former_bindings(records: Vec<v1::FormerBindingRecord>) -> Vec<FormerBinding> {
-    let read = |v1::FormerBindingRecord { holder, stack, host, service }| FormerBinding {
+    let read = |v1::FormerBindingRecord { holder, stack, host, service, is_guess }| FormerBinding {
         holder,
         stack,
         host,
         service,
+        is_guess,
     };
     records.into_iter().map(read).collect()
 }

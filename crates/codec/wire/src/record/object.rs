@@ -195,8 +195,9 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
 fn node(node: &types::Node) -> object_record::Object {
     let data_path = Some(&node.data_path).filter(|path| **path != Default::default());
     let reboot = reboot::node(&node.reboot);
+    let has_history = node.spec_since.is_some() || node.outages != Default::default();
     match &node.certificate.previous_key[..] {
-        [] if data_path.is_none() && reboot.is_none() && node.outages == Default::default() => {
+        [] if data_path.is_none() && reboot.is_none() && !has_history => {
             object_record::Object::Node(Box::new(node.into()))
         }
         key => object_record::Object::NodeRecord(Box::new(v1::NodeRecord {
@@ -204,6 +205,7 @@ fn node(node: &types::Node) -> object_record::Object {
             previous_key: Bytes::copy_from_slice(key),
             data_path: data_path.map(Into::into),
             reboot,
+            spec_since: node.spec_since.map_or(0, std::num::NonZeroU64::get),
             outages_ns: node.outages.began_at.iter().map(|time| time.0).collect(),
             flapping_since_ns: node.outages.flapping_since.map(|time| time.0),
         })),
@@ -215,6 +217,7 @@ fn read_node(record: v1::NodeRecord) -> Result<types::Node> {
     node.certificate.previous_key = record.previous_key.into();
     node.data_path = record.data_path.unwrap_or_default().try_into()?;
     node.reboot = reboot::read_node(record.reboot.unwrap_or_default())?;
+    node.spec_since = std::num::NonZeroU64::new(record.spec_since);
     node.outages = types::impairment::Outages {
         began_at: record.outages_ns.into_iter().map(types::Timestamp).collect(),
         flapping_since: record.flapping_since_ns.map(types::Timestamp),

@@ -57,6 +57,7 @@ impl Gen {
             stack: self.text(),
             host: self.text(),
             service: self.text(),
+            is_guess: self.pick(&[false, true]),
         }
     }
 

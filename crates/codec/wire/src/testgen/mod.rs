@@ -440,6 +440,7 @@ impl Gen {
             role: self.role(),
             attachments: self.list(Self::attachment),
             vxlan_udp_port: self.number_u32(),
+            spec_since: None,
             data_path: types::data_path::DataPath::default(),
             reboot: types::reboot::NodeReboot::default(),
             outages: types::impairment::Outages::default(),

@@ -49,6 +49,7 @@ fn object(g: &mut Gen) -> Object {
             node.certificate.previous_key = node.certificate.csr.clone();
             node.data_path = g.maybe(data_path).unwrap_or_default();
             node.reboot = g.maybe(Gen::node_reboot).unwrap_or_default();
+            node.spec_since = std::num::NonZeroU64::new(g.number());
             node.outages.began_at.extend(g.maybe(Gen::timestamp));
             node.outages.flapping_since = g.maybe(Gen::timestamp);
             node.into()
@@ -81,7 +82,11 @@ fn object(g: &mut Gen) -> Object {
 }
 
 fn guards(g: &mut Gen) -> Guards {
-    let binding = Binding { service: g.text(), since: types::Timestamp(g.number()) };
+    let binding = Binding {
+        service: g.text(),
+        since: types::Timestamp(g.number()),
+        is_guess: g.pick(&[false, true]),
+    };
     let route = ResolvedRoute {
         route: "a.test/admin:80,forward-auth=http://auth/".parse().unwrap(),
         logins: [(g.text(), g.text())].into(),

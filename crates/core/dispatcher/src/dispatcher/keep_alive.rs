@@ -74,7 +74,7 @@ impl Dispatcher {
 
         self.end_session(id, &CallError::NotRegistered);
         self.heartbeats.clear(id);
-        self.set_presence(id, Presence::lost("it has left the cluster"));
+        self.set_presence(id, Presence::lost(types::message::HAS_LEFT));
         self.reconcile_node(id, cx);
         Ok(())
     }

@@ -32,7 +32,7 @@ pub fn follow(draft: &mut Draft, before: &State, changed: ServiceId) -> Result<(
     let change = ServiceChange { before, after: &after, changed };
     match (before.services().get(changed), after.services().get(changed)) {
         (_, Some(definer)) => change.rebind(draft, definer)?,
-        (Some(removed), None) => former::keep(draft, Scope::of(removed), bound(before, removed))?,
+        (Some(removed), None) => former::keep(draft, removed, bound(before, removed))?,
         (None, None) => {}
     }
 
@@ -75,7 +75,8 @@ pub fn bind_deployed(draft: &mut Draft, id: ServiceId) -> Result<()> {
                 definer.id.and_then(|id| draft.state().services().get(id).cloned())
         {
             let mut bindings = current.guards.bindings.clone();
-            bindings.insert(host, Binding { service: name, since: state.time() });
+            let is_guess = lookup.is_new_guess(&host, &name);
+            bindings.insert(host, Binding { service: name, since: state.time(), is_guess });
             store(draft, &current, bindings)?;
         }
     }
@@ -160,12 +161,20 @@ impl<'a> ServiceChange<'a> {
             if let Some(service) = self.service_for(definer, &host, &earlier)
                 && bindings.get(&host).is_none_or(|binding| binding.service != service)
             {
-                bindings.insert(host, Binding { service, since: self.after.time() });
+                // A URL from before there were bindings keeps the service that it has been asking.
+                let is_guess = earlier.get(&host) != Some(&service)
+                    && self.lookup(definer).is_new_guess(&host, &service);
+                bindings.insert(host, Binding { service, since: self.after.time(), is_guess });
             }
         }
 
+        // A confirmation outlasts its label.
+        for (host, binding) in &mut bindings {
+            binding.is_guess &= self.lookup(definer).stated(host).is_none();
+        }
+
         earlier.retain(|host, _| dropped.contains(host));
-        former::keep(draft, Scope::of(definer), earlier)?;
+        former::keep(draft, definer, earlier)?;
         store(draft, definer, bindings)
     }
 

@@ -62,7 +62,9 @@ impl Resolvers<'_> {
                 bindings.remove(&host);
             } else if !is_bound && let Some(service) = self.first_binding(user, &host, &resolution)
             {
-                bindings.insert(host, Binding { service, since: self.after.state.time() });
+                // Such a binding is reported in any case, as an assumption.
+                let since = self.after.state.time();
+                bindings.insert(host, Binding { service, since, is_guess: false });
             }
         }
         bindings

@@ -4,7 +4,7 @@ use cluster_state::{Action, Diff, Draft, State};
 use control_base::crud;
 use types::ingress::Ingress;
 use types::ingress::guards::{FormerBinding, Logins};
-use types::level;
+use types::{Service, level};
 
 use super::Scope;
 use super::meaning::is_full_name;
@@ -19,15 +19,27 @@ pub(super) fn all(state: &State) -> impl Iterator<Item = &FormerBinding> {
 
 /// Returns the service that a host meant when a service with this name last had it.
 pub(super) fn of<'a>(state: &'a State, holder: Scope<'_>, host: &str) -> Option<&'a str> {
-    let found = all(state).find(|former| former.holder == holder.name() && former.host == host)?;
-    Some(&found.service)
+    Some(&find(state, holder, host)?.service)
+}
+
+/// Returns the binding that a service with this name last had for a host.
+pub(super) fn find<'a>(
+    state: &'a State,
+    holder: Scope<'_>,
+    host: &str,
+) -> Option<&'a FormerBinding> {
+    all(state).find(|former| former.holder == holder.name() && former.host == host)
 }
 
 /// Stores the bindings that a service has lost.
-pub(super) fn keep(draft: &mut Draft, holder: Scope<'_>, mut lost: Logins) -> Result<()> {
+pub(super) fn keep(draft: &mut Draft, loser: &Service, mut lost: Logins) -> Result<()> {
     let state = draft.state();
+    let holder = Scope::of(loser);
+    let is_guess = |host: &str| loser.guards.bindings.get(host).is_some_and(|old| old.is_guess);
     lost.retain(|host, service| {
-        !is_full_name(host, service) && of(state, holder, host) != Some(service.as_str())
+        let is_kept = find(state, holder, host)
+            .is_some_and(|former| former.service == *service && former.is_guess == is_guess(host));
+        !is_full_name(host, service) && !is_kept
     });
     let Some(old) = state.ingress() else { return Ok(()) };
     if lost.is_empty() || state.feature_level() < level::FORMER_BINDINGS {
@@ -40,6 +52,7 @@ pub(super) fn keep(draft: &mut Draft, holder: Scope<'_>, mut lost: Logins) -> Re
     kept.extend(lost.into_iter().map(|(host, service)| FormerBinding {
         holder: holder.name().to_owned(),
         stack: holder.stack().cloned().unwrap_or_default(),
+        is_guess: is_guess(&host),
         host,
         service,
     }));

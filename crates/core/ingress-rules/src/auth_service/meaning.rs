@@ -140,6 +140,24 @@ impl<'a> Lookup<'a> {
             && !self.is_plain_name(host, name)
     }
 
+    /// Returns whether a new binding of a host is a guess that the user has yet to confirm. It is
+    /// not if the stack has, or has had, the same binding with a confirmation.
+    pub(super) fn is_new_guess(&self, host: &str, name: &str) -> bool {
+        if name.is_empty() || self.state.feature_level() < level::GUESSED_LOGINS {
+            return false;
+        }
+
+        let stack = self.definer.stack();
+        let services = self.state.services().iter();
+        let is_confirmed = services
+            .filter(|service| stack.is_some() && Scope::of(service).stack() == stack)
+            .filter_map(|service| service.guards.bindings.get(host))
+            .any(|binding| binding.service == name && !binding.is_guess);
+        let was_confirmed = former::find(self.state, self.definer, host)
+            .is_some_and(|former| former.service == name && !former.is_guess);
+        self.is_guess(host, name) && !is_confirmed && !was_confirmed
+    }
+
     /// Returns whether a service is the definer, or belongs to its stack.
     fn is_own(&self, name: &str) -> bool {
         let Some(stack) = self.definer.stack() else {

@@ -47,6 +47,17 @@ impl Resolver<'_> {
         })
     }
 
+    /// Describes a login service that a route asks on a guess that nobody has confirmed.
+    pub fn guess(&self, user: Scope<'_>, route: &Route) -> Option<String> {
+        settings(route).into_iter().find_map(|login| {
+            let host = &login.host;
+            self.definers(user, route, host)
+                .into_iter()
+                .filter(|definer| definer.binding(self.state, host).is_some_and(|b| b.is_guess))
+                .find_map(|definer| describe_guess(&self.lookup(definer), host))
+        })
+    }
+
     /// Returns whether the user has to say which login service a route means.
     pub fn needs_confirmation(&self, user: Scope<'_>, route: &Route) -> bool {
         let is_unconfirmed =

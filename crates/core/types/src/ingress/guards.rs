@@ -39,6 +39,8 @@ pub struct Binding {
     pub service: String,
     /// When the host was resolved.
     pub since: Timestamp,
+    /// Whether the service was guessed from a short name, and nobody has confirmed it since.
+    pub is_guess: bool,
 }
 
 impl Binding {
@@ -60,6 +62,8 @@ pub struct FormerBinding {
     pub host: String,
     /// The full name of the login service.
     pub service: String,
+    /// See [`Binding::is_guess`].
+    pub is_guess: bool,
 }
 
 /// The last routes that some tasks were given while they were up to date.

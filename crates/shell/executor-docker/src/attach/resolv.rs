@@ -10,6 +10,8 @@ use serde_json::Value;
 
 use super::rewrite::{self, LABEL_SERVERS, text, texts};
 use super::{Proxy, endpoints_of, id_of};
+use crate::engine::ApiVersion;
+use crate::quirks::API_FORWARDS_WITHOUT_GATEWAY;
 
 /// The address of the engine's embedded DNS server.
 const EMBEDDED_DNS: &str = "127.0.0.11";
@@ -18,11 +20,17 @@ const EMBEDDED_DNS: &str = "127.0.0.11";
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Returns the DNS servers that an inspected container should use, in order.
-fn servers(container: &Value) -> Vec<String> {
-    let requests = rewrite::endpoints(container)
-        .filter_map(|(_, endpoint)| rewrite::attachment_request(endpoint));
-    let mut servers: Vec<_> = requests.map(|request| request.resolver).collect();
+fn servers(container: &Value, api: ApiVersion) -> Vec<String> {
+    let requests: Vec<_> = rewrite::endpoints(container)
+        .filter_map(|(_, endpoint)| rewrite::attachment_request(endpoint))
+        .collect();
+    let is_internal = !requests.is_empty() && requests.iter().all(|request| request.is_internal);
+
+    let mut servers: Vec<_> = requests.into_iter().map(|request| request.resolver).collect();
     match rewrite::added_servers(container).first() {
+        // The embedded server may forward nothing. Unlike a task, such a container gets no nominal
+        // gateway, because that would displace the real one of a network that it joins later.
+        _ if is_internal && api < API_FORWARDS_WITHOUT_GATEWAY => servers.truncate(1),
         // The embedded server already forwards to a network that is still connected.
         Some(first) if servers.iter().any(|server| server == first) => servers.clear(),
         // The engine would wait for a server that is now unreachable.
@@ -71,7 +79,7 @@ pub(super) async fn update(proxy: &Proxy, id: &str) {
     // A file at any other path belongs to the user or to another container.
     if container["State"]["Running"] == true
         && path.ends_with(&format!("/{id}/resolv.conf"))
-        && let Err(error) = write(path, &servers(&container))
+        && let Err(error) = write(path, &servers(&container, proxy.engine.api()))
     {
         tracing::warn!(%error, container = id, "names of the cluster do not resolve in it");
     }
@@ -99,6 +107,8 @@ mod tests {
     #[test]
     fn uses_the_dns_server_of_a_connected_network() {
         let (front, back) = (network("front", "10.9.0.1"), network("back", "10.8.0.1"));
+        let mut internal = network("internal", "10.7.0.1");
+        internal.spec.internal = true;
         let asks = |made_on: Option<_>, now_on: Option<_>| {
             let mut body = json!({});
             if let Some(network) = made_on {
@@ -112,13 +122,14 @@ mod tests {
                 let name = overlay::attached_network_name(network);
                 container["NetworkSettings"]["Networks"][name] = requested["EndpointConfig"].take();
             }
-            servers(&container).join(" ")
+            servers(&container, crate::engine::API_MIN).join(" ")
         };
         assert_eq!(asks(Some(&front), Some(&front)), EMBEDDED_DNS);
         assert_eq!(asks(None, None), EMBEDDED_DNS);
         assert_eq!(asks(None, Some(&back)), "10.8.0.1 127.0.0.11");
         assert_eq!(asks(Some(&front), Some(&back)), "10.8.0.1 192.0.2.1 127.0.0.11");
         assert_eq!(asks(Some(&front), None), "192.0.2.1 127.0.0.11");
+        assert_eq!(asks(Some(&internal), Some(&internal)), "10.7.0.1 127.0.0.11");
     }
 
     #[test]

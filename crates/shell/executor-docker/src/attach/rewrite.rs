@@ -199,6 +199,7 @@ pub(super) fn connect_body(
         hostname: if is_short_id { "" } else { hostname }.to_owned(),
         has_nameservers: added == 0 || texts(&container["HostConfig"]["Dns"]).len() > added,
         resolver: resolver(network),
+        is_internal: network.spec.internal,
     };
 
     let mut settings = json!({"Links": requested["Links"], "DriverOpts": requested["DriverOpts"]});

@@ -1,12 +1,15 @@
 //! Ports and networks of a container.
 
 use std::collections::{BTreeSet, HashMap};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use bollard::models::{
     ContainerCreateBody, EndpointIpamConfig, EndpointSettings, HostConfig, PortBinding,
 };
-use dataplane::{ADDRESS_OPTION, ContainerPort, IPV6_ADDRESS_OPTION, NETWORK_OPTION, TASK_OPTION};
+use dataplane::{
+    ADDRESS_OPTION, ContainerPort, GATEWAY_OPTION, IPV6_ADDRESS_OPTION, NETWORK_OPTION, TASK_OPTION,
+};
 use executor::{ExecError, TaskRun};
 use overlay::engine_network_name;
 use types::Network;
@@ -198,6 +201,26 @@ pub(super) fn add_cluster_dns(host: &mut HostConfig, endpoints: &[Endpoint]) {
     if let Some(subnet) = overlay.and_then(|endpoint| endpoint.network.subnet()) {
         let servers = host.dns.get_or_insert_default();
         servers.insert(0, subnet.gateway.clone());
+    }
+}
+
+/// Returns the gateway of a container's first network, if all its networks are internal. It leads
+/// nowhere, but makes an older engine forward queries to the cluster's DNS server.
+pub(crate) fn nominal_gateway(endpoints: &[Endpoint]) -> Option<Ipv4Addr> {
+    let first = &endpoints.first()?.network;
+    if first.spec.is_local() || endpoints.iter().any(|endpoint| !endpoint.network.spec.internal) {
+        return None;
+    }
+    first.subnet()?.gateway.parse().ok()
+}
+
+/// Asks the network driver to name the [`nominal_gateway`] of a container, if it has one.
+pub(super) fn add_nominal_gateway(endpoints: &mut [Endpoint]) {
+    if let Some(gateway) = nominal_gateway(endpoints)
+        && let Some(first) = endpoints.first_mut()
+    {
+        let options = first.settings.driver_opts.get_or_insert_default();
+        options.insert(GATEWAY_OPTION.to_owned(), gateway.to_string());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use monitoring::problems::{self, Managers};
 use types::ingress::guards::{AWAITED_ALIASES_LABEL, AWAITED_LOGINS_LABEL, LOGIN_LABEL_PREFIX};
-use types::level::{FORMER_BINDINGS, LOGINS, MIDDLEWARE};
+use types::level::{FORMER_BINDINGS, GUESSED_LOGINS, LOGINS, MIDDLEWARE};
 
 use super::resolution::refusals_of_deploy;
 use super::*;
@@ -24,6 +24,19 @@ impl World {
         alerts.map(|problem| problem.message).collect()
     }
 
+    /// Returns the messages of the warnings about guessed login services.
+    fn guess_warnings(&self) -> String {
+        let all = problems::list(&self.state, &Managers::default(), Timestamp::ZERO).into_iter();
+        let warnings = all.filter(|problem| problem.kind == "route-login" && !problem.critical);
+        warnings.map(|problem| problem.message).collect()
+    }
+
+    /// Removes the site, and deploys it again.
+    fn redeploy_wiki(&mut self) {
+        self.remove_service("wiki_web");
+        self.launch(wiki());
+    }
+
     fn ask_host(&mut self, host: &str) {
         let routes = site_asking("wiki", "proxy", host).options.routes;
         self.update(&ADMIN, "wiki_web", |spec| spec.options.routes = routes).unwrap();
@@ -41,6 +54,42 @@ fn a_binding_outside_the_stack_is_shown_in_the_deploy_and_with_the_route() {
     let routes = ingress::status::routes(&world.state, Timestamp::ZERO, |_, _| Default::default());
     assert_eq!(routes[0].login_services, ["sso_server"]);
     assert_eq!(world.login_alerts(), "");
+}
+
+#[test]
+fn a_guess_is_a_warning_until_it_is_confirmed() {
+    let mut world = World::running([server_of("sso"), wiki()]);
+    assert!(world.guess_warnings().contains("means service sso_server outside"));
+    world.redeploy_wiki();
+    assert!(world.guess_warnings().contains("sso_server"), "a second deploy confirms nothing");
+
+    let label = format!("{LOGIN_LABEL_PREFIX}server");
+    let confirm = |spec: &mut ServiceSpec| {
+        spec.annotations.labels.insert(label.clone(), "sso_server".into());
+    };
+    world.update(&ADMIN, "wiki_web", confirm).unwrap();
+    assert_eq!(world.guess_warnings(), "");
+    world.redeploy_wiki();
+    assert_eq!(world.guess_warnings(), "");
+
+    let mut world = World::running([server_of("sso"), wiki()]);
+    world.ask_host("sso_server");
+    assert_eq!(world.guess_warnings(), "");
+    assert_eq!(World::running([server_of("wiki"), wiki()]).guess_warnings(), "");
+}
+
+#[test]
+fn a_binding_of_an_earlier_release_counts_as_confirmed() {
+    let mut world = World::with_entry_node(GUESSED_LOGINS - 1);
+    world.launch(server_of("sso"));
+    world.launch(wiki());
+    world.store(Action::Raise { level: GUESSED_LOGINS });
+
+    world.update(&ADMIN, "wiki_web", |spec| spec.task.force_update += 1).unwrap();
+    assert_eq!(world.guess_warnings(), "");
+    world.redeploy_wiki();
+    assert_eq!(world.asked_by("wiki"), "sso_server");
+    assert_eq!(world.guess_warnings(), "");
 }
 
 #[test]

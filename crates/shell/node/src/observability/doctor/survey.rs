@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use cluster_state::State;
 use control::network::data_path::{is_disconnected, may_send_cleartext};
+use ingress_entry::eligibility::is_public;
 use pki::NodeChain;
 use types::data_path::TrafficEncryption;
 use types::naming::task_name;
@@ -33,9 +34,26 @@ pub(super) fn of_manager(state: &State, with_tasks: bool) -> pb::SurveyResponse 
         encrypts_traffic: mode == Some(TrafficEncryption::On),
         prepares_encryption: mode == Some(TrafficEncryption::Preparing),
         wireguard_port: encryption.map_or(0, |settings| settings.port.into()),
+        unfiltered_reason: Some(unfiltered_reason(state).unwrap_or_default()),
         tasks: tasks.into_iter().map(|task| survey_task(state, task)).collect(),
         ..pb::SurveyResponse::default()
     }
+}
+
+/// Returns why some node accepts VXLAN packets from any address.
+fn unfiltered_reason(state: &State) -> Option<String> {
+    if let Err(unknown) = overlay::Senders::of(state) {
+        return Some(unknown.to_string());
+    }
+
+    let mut members = state.nodes().iter().filter(|node| node.carries_networks());
+    let outdated = members.find(|node| !node.conditions().filters_senders())?;
+    Some(format!("node {} needs swarmd 0.7.0 to check the sender", outdated.hostname()))
+}
+
+fn has_public_interface(node: &Node) -> bool {
+    let mut addresses = node.data_path.links.iter().flat_map(|links| &links.addresses);
+    node.carries_networks() && addresses.any(|address| is_public(*address))
 }
 
 /// Returns the address at which other proxies reach a node's proxy, if it is running.
@@ -70,6 +88,8 @@ fn survey_node(state: &State, node: &Node) -> pb::SurveyedNode {
         link_mtu: node.conditions().link_mtu().map_or(0, u32::from),
         may_send_cleartext: may_send_cleartext(state, node),
         is_disconnected: is_disconnected(node),
+        has_public_interface: has_public_interface(node),
+        ignores_memory_limits: node.conditions().ignores_memory_limits(),
         is_witness: node.is_witness(),
         proxy_addr: proxy_addr(state, node).unwrap_or_default(),
         is_stock_engine: description.is_some_and(|description| !description.runs_swarmd()),

@@ -91,7 +91,7 @@ fn parse_process_stat(stat: &str) -> Option<ProcessStat> {
 
 /// The control group of a container.
 pub(super) enum Cgroup {
-    V1 { cpu: PathBuf, memory: PathBuf },
+    V1 { cpu: PathBuf, memory: Option<PathBuf> },
     V2(PathBuf),
 }
 
@@ -108,30 +108,35 @@ impl Cgroup {
             })
         };
 
-        match (dir("cpuacct"), dir("memory")) {
-            (Some(cpu), Some(memory)) => Some(Self::V1 { cpu, memory }),
-            _ => dir("").map(Self::V2),
+        match dir("cpuacct") {
+            Some(cpu) => Some(Self::V1 { cpu, memory: dir("memory") }),
+            None => dir("").map(Self::V2),
         }
     }
 
     /// Reads the group's counters. As in `docker stats`, memory excludes the inactive page cache.
+    /// It is 0 if the kernel's memory controller is off.
     pub(super) fn read(&self) -> Option<Counters> {
         let text = |dir: &Path, file: &str| read_to_string(dir.join(file)).ok();
         let number = |dir: &Path, file: &str| text(dir, file)?.trim().parse::<u64>().ok();
 
-        let (cpu_ns, total, cache) = match self {
+        let used = |dir: &Path, total: &str, cache: &str| {
+            Some(number(dir, total)?.saturating_sub(field(&text(dir, "memory.stat")?, cache)?))
+        };
+
+        let (cpu_ns, memory_bytes) = match self {
             Self::V1 { cpu, memory } => (
                 number(cpu, "cpuacct.usage")?,
-                number(memory, "memory.usage_in_bytes")?,
-                field(&text(memory, "memory.stat")?, "total_inactive_file")?,
+                memory
+                    .as_ref()
+                    .and_then(|dir| used(dir, "memory.usage_in_bytes", "total_inactive_file")),
             ),
             Self::V2(dir) => (
                 field(&text(dir, "cpu.stat")?, "usage_usec")?.wrapping_mul(1_000),
-                number(dir, "memory.current")?,
-                field(&text(dir, "memory.stat")?, "inactive_file")?,
+                used(dir, "memory.current", "inactive_file"),
             ),
         };
-        Some(Counters { cpu_ns, memory_bytes: total.saturating_sub(cache) })
+        Some(Counters { cpu_ns, memory_bytes: memory_bytes.unwrap_or_default() })
     }
 }
 
@@ -152,6 +157,8 @@ mod tests {
             ("sys/fs/cgroup/b.scope/memory.current", "70\n"),
             ("sys/fs/cgroup/b.scope/memory.stat", "inactive_file 10\n"),
             ("proc/3/cgroup", "0::/\n"),
+            ("proc/4/cgroup", "0::/no-memory.scope\n"),
+            ("sys/fs/cgroup/no-memory.scope/cpu.stat", "usage_usec 7\n"),
         ] {
             let path = root.path().join(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -162,6 +169,9 @@ mod tests {
             assert_eq!((read.cpu_ns, read.memory_bytes), (7_000, 60));
         }
         assert!(Cgroup::of(root.path(), 3).is_none());
+
+        let without_memory = Cgroup::of(root.path(), 4).unwrap().read();
+        assert_eq!(without_memory, Some(Counters { cpu_ns: 7_000, memory_bytes: 0 }));
     }
 
     #[test]
