@@ -114,6 +114,9 @@ pub const ALERT_CHANNELS: u32 = 5;
 /// Each project has its own tags for the images that it builds.
 pub const PROJECT_BUILDS: u32 = 6;
 
+/// A release stores the settings of its project.
+pub const PROJECT_SETTINGS: u32 = 7;
+
 /// The cluster stores the variables of projects.
 pub const VARIABLES: u32 = 6;
 
@@ -236,6 +239,15 @@ pub const WRITERS: u32 = 6;
 /// Backups have positions and architectures, and claims record restores and data that has gone
 /// backwards.
 pub const DATA_HISTORY: u32 = 7;
+/// A node's record says since which version it has had its spec.
+pub const NODE_SPEC_VERSIONS: u32 = 7;
+
+/// The binding of a login service says whether it is a guess that nobody has confirmed.
+pub const GUESSED_LOGINS: u32 = 7;
+
+/// Nodes filter the senders of VXLAN packets. Nothing is stored for this, but an earlier release
+/// would never update the filter, so it waits until a downgrade is ruled out.
+pub const SENDER_FILTER: u32 = 7;
 
 /// A listing of the cluster state's backups names all repositories of its target.
 pub const REPOSITORY_LISTS: u32 = 6;
