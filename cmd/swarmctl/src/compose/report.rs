@@ -19,6 +19,9 @@ pub(crate) fn error(error: ComposeError) -> CliError {
         ComposeError::Unreadable(why) => CliError::Failed(why),
         ComposeError::UnknownService(_) => CliError::Usage(error.to_string()),
         ComposeError::Invalid(problem) => CliError::Usage(with_hint(&problem)),
+        ComposeError::Undecided(problems) => {
+            CliError::Failed(problems.iter().map(with_hint).collect::<Vec<_>>().join("\n"))
+        }
         ComposeError::Unsupported(problems) => match &problems[..] {
             [problem] => CliError::Usage(with_hint(problem)),
             problems => {
@@ -89,10 +92,16 @@ pub(crate) async fn replace_traefik(
 /// Converts a project to a stack, and warns about ignored or changed settings.
 ///
 /// # Errors
-/// If a key is invalid or not supported.
+/// If a key is invalid, not supported, or needed because of what is deployed.
 pub(crate) fn stack(project: &Project, host: &Host) -> Result<Stack> {
     warnings(&project.warnings);
     let stack = Stack::of(project, host).map_err(error)?;
+    stack.check_decryption().map_err(error)?;
+
+    let decrypted = host.decrypted_files();
+    if !decrypted.is_empty() {
+        out::note(&format!("decrypted with SOPS: {}", decrypted.join(", ")));
+    }
     if !stack.ignored.is_empty() {
         out::note(&format!("not supported and left out: {}", stack.ignored.join(", ")));
     }

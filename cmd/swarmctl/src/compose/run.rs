@@ -244,6 +244,7 @@ async fn create_job(
     report::unset(&project, "");
     up::set_deployed(client, &mut project).await?;
     let stack = compose::Stack::of(&project, host).map_err(report::error)?;
+    stack.check_decryption().map_err(report::error)?;
 
     let builds = Builds::new(args.build, false, args.with_registry_auth);
     let mut images = Images::new(client);

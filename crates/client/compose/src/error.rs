@@ -17,6 +17,9 @@ pub enum ComposeError {
     /// The files are valid, but the cluster cannot give these keys the same meaning.
     #[error("{}", .0.iter().map(Problem::to_string).collect::<Vec<_>>().join("; "))]
     Unsupported(Vec<Problem>),
+    /// The files are valid, but must say what becomes of something that a running service has.
+    #[error("{}", .0.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n"))]
+    Undecided(Vec<Problem>),
 }
 
 pub(crate) type Result<T> = std::result::Result<T, ComposeError>;
@@ -63,7 +66,7 @@ impl ComposeError {
         let problems: &mut [Problem] = match &mut self {
             Self::Unreadable(_) | Self::UnknownService(_) => &mut [],
             Self::Invalid(problem) => std::slice::from_mut(problem),
-            Self::Unsupported(problems) => problems.as_mut_slice(),
+            Self::Unsupported(problems) | Self::Undecided(problems) => problems.as_mut_slice(),
         };
         for problem in problems.iter_mut().filter(|p| p.location.is_empty()) {
             problem.location = find(&problem.path);

@@ -1,6 +1,6 @@
 //! The machine that deploys: its environment, working directory and files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -52,6 +52,8 @@ pub struct Host {
     pub(crate) repository: Option<Repository>,
     /// A cache of plain texts, because each call of `sops` may ask for a passphrase.
     decrypted: Mutex<BTreeMap<Encrypted, Vec<u8>>>,
+    /// The files that have been decrypted, as messages show them.
+    decrypted_files: Mutex<BTreeSet<String>>,
 }
 
 // The other fields hold passwords.
@@ -82,6 +84,7 @@ impl Host {
             age_key,
             repository: root.map(|root| Repository::at(Path::new(&root))),
             decrypted: Mutex::default(),
+            decrypted_files: Mutex::default(),
         }
     }
 
@@ -138,10 +141,20 @@ impl Host {
         }
 
         placeholder::check(&content)?;
-        match Encrypted::recognize(path, &content) {
-            Some(encrypted) => self.decrypt(encrypted),
-            None => Ok(content),
-        }
+        let Some(encrypted) = Encrypted::recognize(path, &content) else {
+            return Ok(content);
+        };
+
+        let plain = self.decrypt(encrypted)?;
+        let mut files = self.decrypted_files.lock().unwrap_or_else(PoisonError::into_inner);
+        files.insert(self.shown(&clean(path)));
+        Ok(plain)
+    }
+
+    /// The files that have been decrypted so far.
+    pub fn decrypted_files(&self) -> Vec<String> {
+        let files = self.decrypted_files.lock().unwrap_or_else(PoisonError::into_inner);
+        files.iter().cloned().collect()
     }
 
     fn decrypt(&self, encrypted: Encrypted) -> io::Result<Vec<u8>> {
@@ -160,7 +173,8 @@ impl Host {
         Ok(plain)
     }
 
-    fn raw_bytes(&self, path: &Path) -> io::Result<Vec<u8>> {
+    /// Reads a file as it is.
+    pub(crate) fn raw_bytes(&self, path: &Path) -> io::Result<Vec<u8>> {
         if path != Path::new(STDIN) {
             if let Some(repository) = &self.repository {
                 repository.check_readable(&self.dir.join(path)).map_err(io::Error::other)?;

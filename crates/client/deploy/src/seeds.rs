@@ -245,7 +245,10 @@ impl Plan {
     /// in them, and otherwise an archive on the managers.
     async fn new_content(&mut self, client: Option<&Client>, seed: &Seed) -> Result<Content> {
         let used: usize = self.files.iter().map(|file| file.new.data.len()).sum();
-        match seed.size().map_err(|why| unreadable(seed, why))? {
+        let size = seed.size().map_err(|why| unreadable(seed, why))?;
+        seed.warnings().iter().for_each(|text| warn(seed, text));
+
+        match size {
             SeedSize::Empty(owner) => {
                 let is_set = owner != Owner::ROOT && self.level >= STORED_CONTENT;
                 let label = is_set.then(|| (OWNER_LABEL, owner.to_string()));
@@ -284,6 +287,7 @@ impl Plan {
     /// Mounts the version of a read-only source from a volume that has the name of its ticket.
     async fn attach_copy(&mut self, client: Option<&Client>, seed: &Seed) -> Result<()> {
         seed.size().map_err(|why| unreadable(seed, why))?;
+        seed.warnings().iter().for_each(|text| warn(seed, text));
         let name = Box::pin(self.store(client, seed)).await?;
         let mut content = Content::archive(0, vec![reference(&name, seed::ticket_target(&name))]);
         content.labels.push((PIN_LABEL, false.to_string()));

@@ -30,6 +30,10 @@ fn a_broken_commit_is_refused_by_name_and_changes_nothing() -> Result<()> {
             (edit("image: busybox", "build: ."), "managers build nothing"),
             (submodule, "submodule shop/theme"),
             (format!("printf '{LFS_POINTER}' > shop/a; {}", mount("./a:/a:ro")), "LFS"),
+            (
+                format!("mkdir shop/b; printf '{LFS_POINTER}' > shop/b/a; {}", mount("./b:/b:ro")),
+                "x-decrypt: false",
+            ),
             (mount("./html:/html:ro"), "./html: it does not exist"),
             (": > shop/compose.yaml".to_owned(), "no services"),
             (mount("../uploads:/data"), "not mounted with :ro"),

@@ -1,7 +1,7 @@
 //! Encrypted files, tokens for HTTPS, and the keys of previews.
 
 use anyhow::Result;
-use integration::program_or_skip;
+use integration::{Release, program_or_skip};
 
 use super::site::{SHOP, Site, on_site};
 use crate::advice::advice;
@@ -57,6 +57,51 @@ fn a_decrypted_value_reaches_its_service_and_nothing_else() -> Result<()> {
             assert_has(&printed, "(hidden)");
             assert_hidden(&site, &printed, PASSWORD)?;
         }
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "soak: needs sshd and release 0.6.0"]
+fn files_that_0_6_0_has_decrypted_in_a_directory_stop_every_deploy_until_the_mount_decides()
+-> Result<()> {
+    let Some(old) = Release::V0_6_0.programs()? else {
+        return Ok(());
+    };
+    on_site(1, |site| {
+        let mounting = |mount: &str| SHOP.replace(r#""data:/data""#, mount);
+        site.deploy_shop("")?;
+        site.ok(&format!(
+            "swarmctl git pause shop; age-keygen -o ../key; mkdir shop/www; cd shop/www
+             echo 'token: {PASSWORD}' > a.yaml; chmod 644 a.yaml
+             sops encrypt -i --age {},$(age-keygen -y ../../../key) a.yaml",
+            site.field("AgeRecipient")?
+        ))?;
+        site.push_project(&mounting("'./www:/www:ro'"))?;
+
+        let up = |program: &str| {
+            site.sh(&format!("cd shop; SOPS_AGE_KEY_FILE=../../key {program} compose up -d"))
+        };
+        let secrets = || site.ok("swarmctl service inspect shop_web | grep -c SecretName || true");
+        up(&old.swarmctl().display().to_string())?.ok()?;
+        assert_eq!(secrets()?, "1");
+
+        let by_hand = up("swarmctl")?.refused(1)?;
+        site.ok("swarmctl git resume shop")?;
+        let by_source = site.sh("swarmctl git sync shop")?.refused(1)?;
+        for message in [by_hand, by_source] {
+            for part in
+                ["./www/a.yaml", "x-decrypt: false", "x-decrypt: true", "change the secrets"]
+            {
+                assert_has(&message, part);
+            }
+        }
+        assert_eq!(secrets()?, "1");
+
+        let long = "{type: bind, source: ./www, target: /www, read_only: true, x-decrypt: false}";
+        site.push_project(&mounting(long))?;
+        site.ok("swarmctl git sync shop")?;
+        assert_eq!(secrets()?, "0");
         Ok(())
     })
 }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use super::files::File;
+use super::files::{File, FileKind};
 use super::network_mode::Modes;
 use super::volumes::remembered::{self, Meanings};
 use super::{Seed, binds, health, networks};
@@ -21,8 +21,10 @@ pub(super) struct Notes {
     /// The keys or paths that each warning of [`Context::warn_together`] is about.
     pub subjects: BTreeMap<&'static str, Vec<String>>,
     pub unsupported: Vec<Problem>,
-    /// The project files that are sent to the cluster, by name.
-    pub files: BTreeMap<String, File>,
+    /// The project files that are sent to the cluster, by name and kind.
+    pub files: BTreeMap<(String, FileKind), File>,
+    /// The mounts that must say whether they decrypt before the stack is deployed.
+    pub undecided: Vec<Problem>,
     /// The sources that volumes begin with, by volume name.
     pub seeds: BTreeMap<String, Seed>,
     /// The node path or config that each bind source resolved to. See [`remembered`].

@@ -31,6 +31,7 @@ const IN_DEPLOY: Place = Place { shapes: &[DEPLOY], words: "in deploy", path: "d
 const IN_UPDATE: Place =
     Place { shapes: &[UPDATE], words: "in deploy.update_config", path: "deploy.update_config." };
 const ON_PORT: Place = Place { shapes: &[PORT], words: "on a port", path: "" };
+const ON_MOUNT: Place = Place { shapes: &[MOUNT], words: "on a mount", path: "" };
 const ON_VOLUME: Place = Place { shapes: &[VOLUME], words: "on a volume", path: "" };
 const ON_VOLUME_OR_MOUNT: Place =
     Place { shapes: &[MOUNT, VOLUME], words: "on a volume or a mount", path: "" };
@@ -42,11 +43,12 @@ const ON_VOLUME_MOUNT_OR_TOP: Place = Place {
 
 /// Each key, its place, and the labels that a deploy's diff shows under it. A label that ends with
 /// a dot is the prefix of those that store the key's fields.
-const KEYS: [(&str, Place, &[&str]); 20] = [
+const KEYS: [(&str, Place, &[&str]); 21] = [
     ("x-backup", ON_VOLUME_MOUNT_OR_TOP, &["swarm.volume.backup."]),
     ("x-canary", IN_UPDATE, &["swarm.update.canary"]),
     ("x-constraints", ON_PORT, &[]),
     ("x-copies", ON_VOLUME_MOUNT_OR_TOP, &["swarm.volume.copies"]),
+    ("x-decrypt", ON_MOUNT, &[]),
     ("x-drill", AT_TOP, &[types::copies::DRILL_LABEL, "swarmctl.drill."]),
     ("x-exclusive", ON_VOLUME_OR_MOUNT, &["swarm.volume.exclusive"]),
     ("x-first-start-deadline", IN_UPDATE, &["swarm.update.first-start-deadline"]),

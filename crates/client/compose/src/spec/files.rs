@@ -1,6 +1,7 @@
 //! Secrets and configs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::path::PathBuf;
 
 use docker_cli::parse::keyed::labels;
@@ -79,11 +80,8 @@ impl File {
         name: String,
         source: Source,
     ) -> Result<Self> {
-        let unreadable = |from: &str, why: &dyn std::fmt::Display| {
-            ComposeError::Unreadable(format!("cannot read the value of {name} from {from}: {why}"))
-        };
-
-        let mut data = match &source {
+        let unreadable = |from: &str, why: &dyn Display| unreadable(&name, from, why);
+        let data = match &source {
             Source::Text(text) => text.clone().into_bytes(),
             Source::Variable(variable, path) => {
                 let value = context.project.variables_at(path).get(variable).cloned();
@@ -108,6 +106,17 @@ impl File {
             return Err(ComposeError::invalid("", why).with_hint(ciphertext::HINT));
         }
 
+        Ok(Self::with_value(context, kind, name, source, data))
+    }
+
+    /// Creates a file whose value has been read and checked.
+    pub(super) fn with_value(
+        context: &Context<'_>,
+        kind: FileKind,
+        name: String,
+        source: Source,
+        mut data: Vec<u8>,
+    ) -> Self {
         // The cluster rejects empty values, so store a template that expands to an empty string.
         let is_empty = data.is_empty() && context.is_compose();
         if is_empty {
@@ -115,7 +124,7 @@ impl File {
         }
 
         let stack = &context.project.name;
-        Ok(Self {
+        Self {
             kind,
             name,
             has_fixed_name: false,
@@ -125,8 +134,13 @@ impl File {
             template_driver: is_empty.then(|| "golang".to_owned()),
             source,
             label_pairs: vec![format!("{STACK_LABEL}={stack}")],
-        })
+        }
     }
+}
+
+/// Returns the error for a secret or config whose value cannot be read.
+pub(super) fn unreadable(name: &str, from: &str, why: &dyn Display) -> ComposeError {
+    ComposeError::Unreadable(format!("cannot read the value of {name} from {from}: {why}"))
 }
 
 fn has_fixed_name(declared: &Field<'_>) -> Result<bool> {

@@ -85,6 +85,8 @@ pub struct Stack {
     /// What applies to all volumes and host paths.
     pub(crate) defaults: Defaults,
     pub(crate) meanings: Meanings,
+    /// See [`Self::check_decryption`].
+    pub(crate) undecided: Vec<crate::Problem>,
     /// The names in the cluster of all services in the files, whether selected or not.
     pub declared: BTreeSet<String>,
     /// The network aliases that the files give to each of these services.
@@ -226,6 +228,7 @@ impl Stack {
             unselected: unselected::convert(project, host)?,
             defaults,
             meanings: notes.meanings,
+            undecided: notes.undecided,
             declared,
             aliases: declared::aliases(&context)?,
             built_images: declared::built_images(&context)?,

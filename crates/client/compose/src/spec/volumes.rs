@@ -3,6 +3,7 @@
 mod backup;
 pub(super) mod binds;
 mod copies;
+pub(crate) mod decryption;
 pub(crate) mod deployed;
 mod host_paths;
 pub(super) mod mounts;

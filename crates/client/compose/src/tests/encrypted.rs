@@ -1,5 +1,6 @@
 //! Files that the real `sops` has encrypted, and other placeholders in a checkout.
 
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use types::Entropy;
@@ -8,7 +9,7 @@ use types::entropy::SeededEntropy;
 use super::Dir;
 use super::variables::environment;
 use crate::sops::Encrypted;
-use crate::{AGE_KEY_VARIABLE, FileKind, Options};
+use crate::{AGE_KEY_VARIABLE, FileKind, Options, Stack};
 
 const LFS_POINTER: &str = "version https://git-lfs.github.com/spec/v1\noid sha256:4d7a\nsize 12\n";
 
@@ -123,18 +124,147 @@ fn a_wrong_key_or_a_damaged_file_is_an_error_that_names_the_file() {
     assert!(error.contains("app.env") && error.contains("changed afterwards"), "{error}");
 }
 
+/// Returns a compose file whose service has these entries in `volumes`.
+fn mounting(mounts: &str) -> String {
+    format!("services: {{web: {{image: app, volumes: [{mounts}]}}}}")
+}
+
+/// Returns a bind mount of `./site` in the long syntax, with more keys.
+fn site_with(keys: &str) -> String {
+    format!("{{type: bind, source: ./site, target: /www, {keys}}}")
+}
+
+/// Returns a project with an encrypted file of this mode in `./site`, on a machine with its key.
+fn site(key: &Key, mode: u32) -> Dir {
+    let dir = Dir::with(&[("site/index.html", "hello"), ("site/a/token.yaml", "a: telltale\n")]);
+    let file = dir.path().join("site/a/token.yaml");
+    let mut sops = Command::new("sops");
+    sops.args(["--encrypt", "--in-place", "--age", &key.recipient]).arg(&file);
+    assert!(sops.status().unwrap().success());
+
+    std::fs::set_permissions(file, std::fs::Permissions::from_mode(mode)).unwrap();
+    dir.set("PATH", &std::env::var("PATH").unwrap()).set(AGE_KEY_VARIABLE, &key.identity)
+}
+
+/// Converts the project with these mounts, for a cluster that runs `running`.
+fn convert(dir: &Dir, mounts: &str, running: Option<&Stack>) -> Stack {
+    dir.write("compose.yaml", mounting(mounts));
+    let mut project = dir.load(&Options::default()).unwrap();
+    let specs: Vec<_> = running.iter().map(|stack| &stack.services[0].spec).collect();
+    project.set_deployed(&specs, types::level::NEWEST);
+    Stack::of(&project, &dir.host()).unwrap()
+}
+
+/// Returns the paths at which the service finds the plain text.
+fn plain_targets(stack: &Stack) -> Vec<String> {
+    let is_plain = |name: &str| {
+        let secret = stack.files.iter().find(|f| f.kind == FileKind::Secret && f.name == name);
+        String::from_utf8_lossy(&secret.unwrap().data).contains("telltale")
+    };
+    let mut configs = stack.files.iter().filter(|file| file.kind == FileKind::Config);
+    assert!(configs.all(|file| !String::from_utf8_lossy(&file.data).contains("telltale")));
+
+    let secrets = &crate::emptied::container(&stack.services[0].spec).unwrap().secrets;
+    let plain = secrets.iter().filter(|secret| is_plain(&secret.secret_name));
+    let target = |secret: &wire::api::SecretReference| match secret.target.clone().unwrap() {
+        wire::api::secret_reference::Target::File(file) => file.name,
+    };
+    plain.map(target).collect()
+}
+
 #[test]
-fn an_encrypted_file_is_never_packed_into_a_volume() {
-    let file = "services: {web: {image: app, volumes: ['./data:/data']}}";
+fn a_file_in_a_directory_is_decrypted_only_where_it_is_named_or_the_mount_asks() {
+    let Some(key) = new_key() else { return };
+    let named = "'./site/a/token.yaml:/token.yaml:ro'";
+    let named_raw = "{type: bind, source: ./site/a/token.yaml, target: /t, x-decrypt: false}";
+
+    for mode in [0o644, 0o600] {
+        let dir = site(&key, mode);
+        for (mounts, plain, is_warned) in [
+            ("'./site:/www:ro'".to_owned(), &[][..], true),
+            (site_with("read_only: true, x-decrypt: false"), &[], false),
+            (site_with("read_only: true, x-decrypt: true"), &["/www/a/token.yaml"], false),
+            (format!("{named}, './site:/www:ro'"), &["/token.yaml"], true),
+            (format!("'./site:/www:ro', {named}"), &["/token.yaml"], true),
+            (format!("{named}, {named_raw}"), &["/token.yaml"], false),
+        ] {
+            let stack = convert(&dir, &mounts, None);
+            assert_eq!(plain_targets(&stack), plain, "{mode:o} {mounts}");
+            let warns = |line: &String| line.starts_with("./site/a/token.yaml: encrypted");
+            assert_eq!(stack.warnings.iter().any(warns), is_warned, "{mounts}");
+        }
+    }
+}
+
+#[test]
+fn files_that_a_running_service_has_decrypted_stop_its_deploy_until_the_mount_decides() {
+    let Some(key) = new_key() else { return };
+    for mode in [0o644, 0o600] {
+        let dir = site(&key, mode);
+        // This is the spec that 0.6.0 made without the key.
+        let old = convert(&dir, &site_with("read_only: true, x-decrypt: true"), None);
+
+        for mounts in ["'./site:/www:ro'", "'./site:/srv:ro'", "'./site:/www'"] {
+            let error = convert(&dir, mounts, Some(&old)).check_decryption().unwrap_err();
+            assert!(error.to_string().contains("decrypted ./site/a/token.yaml for"), "{error}");
+        }
+        for value in [true, false] {
+            let mount = site_with(&format!("read_only: true, x-decrypt: {value}"));
+            convert(&dir, &mount, Some(&old)).check_decryption().unwrap();
+        }
+
+        // Neither ciphertext nor a file that is mounted by its name needs a decision.
+        let in_place = "'./site:/www:ro', './site/a/token.yaml:/www/a/token.yaml:ro'";
+        let beside = "'./site:/www:ro', './site/a/token.yaml:/token.yaml:ro'";
+        for mounts in ["'./site:/www:ro'", in_place, beside] {
+            let running = convert(&dir, mounts, None);
+            convert(&dir, mounts, Some(&running)).check_decryption().unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_decrypted_file_is_reported_even_after_it_has_left_the_directory() {
+    let Some(key) = new_key() else { return };
+    let dir = site(&key, 0o644);
+    let old = convert(&dir, &site_with("read_only: true, x-decrypt: true"), None);
+
+    std::fs::remove_file(dir.path().join("site/a/token.yaml")).unwrap();
+    assert!(convert(&dir, "'./site:/www:ro'", Some(&old)).check_decryption().is_err());
+}
+
+#[test]
+fn a_directory_needs_no_key_and_may_hold_placeholders() {
     let encrypted = format!("A={CIPHERTEXT}\nsops_mac={CIPHERTEXT}\n");
+    for (content, cause) in [(encrypted.as_str(), "SOPS"), (LFS_POINTER, "Git LFS")] {
+        let dir = Dir::with(&[("site/inner", content)]);
+        let warns = |line: &String| line.starts_with("./site/inner: ") && line.contains(cause);
+
+        let small = convert(&dir, "'./site:/www:ro'", None);
+        assert_eq!(small.files[0].data, content.as_bytes());
+        assert!(small.warnings.iter().any(warns), "{:?}", small.warnings);
+
+        let seed = &convert(&dir, "'./site:/www'", None).seeds[0];
+        assert!(seed.parts("shop").is_ok() && seed.warnings().iter().any(warns));
+        assert!(convert(&dir, &site_with("x-decrypt: false"), None).seeds[0].warnings().is_empty());
+    }
+}
+
+#[test]
+fn a_file_that_is_to_be_decrypted_is_never_packed_into_a_volume() {
+    let encrypted = format!("A={CIPHERTEXT}\nsops_mac={CIPHERTEXT}\n");
+    let named = "'./site:/www', './site/inner:/inner:ro'".to_owned();
 
     for (content, cause) in [(encrypted.as_str(), "SOPS"), (LFS_POINTER, "Git LFS pointer")] {
-        let dir = Dir::with(&[("compose.yaml", file), ("data/inner", content)]);
-        let pack = |dir: &Dir| dir.stack(&Options::default()).unwrap().seeds[0].parts("shop");
+        for mounts in [&site_with("x-decrypt: true"), &named] {
+            let dir = Dir::with(&[("site/inner", content)]);
+            let pack = |dir: &Dir| convert(dir, mounts, None).seeds[0].parts("shop");
 
-        let error = pack(&dir).unwrap_err().to_string();
-        assert!(error.starts_with("inner: ") && error.contains(cause), "{error}");
-        assert!(pack(&dir.set("SWARMCTL_RAW_FILES", "1")).is_ok());
+            let error = pack(&dir).unwrap_err().to_string();
+            assert!(error.starts_with("inner: ") && error.contains(cause), "{error}");
+            assert!(error.contains("x-decrypt: false"), "{error}");
+            assert!(pack(&dir.set("SWARMCTL_RAW_FILES", "1")).is_ok());
+        }
     }
 }
 

@@ -159,6 +159,9 @@ impl<'a> Container<'a> {
         };
 
         let file = if is_directory { source.join(rest) } else { source };
+        if is_directory && mount["x-decrypt"] != true && self.host.is_encrypted(&file) {
+            return Found::Unknown { is_directory: false };
+        }
         match self.host.text(&file) {
             Ok(text) => Found::Text(text),
             Err(_) if !file.exists() => Found::Nothing,

@@ -1,13 +1,14 @@
 //! Bind mounts from inside the project. Their sources exist only on the client, so they travel:
 //! what a service may write to becomes a volume, and the rest a read-only [copy](super::copies).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use types::seed::{COPY_LABEL, DIRECTORY_LABEL, FILE};
 
+use super::decryption::{self, Handling};
 use super::seed::Seed;
 use super::{copies, mounts, roots};
 use crate::error::Result;
@@ -40,6 +41,8 @@ pub(in crate::spec) struct Bind<'a> {
     pub source: PathBuf,
     pub target: String,
     pub is_read_only: bool,
+    /// The value of `x-decrypt`.
+    pub decrypts: Option<bool>,
 }
 
 /// The paths inside the project that its services bind.
@@ -118,7 +121,9 @@ pub(in crate::spec) fn inside_project<'a>(
         }
         _ => return Ok(None),
     };
-    let bind = |source| Bind { field: item.clone(), source, target, is_read_only };
+    let key = if item.value.is_object() { item.get(decryption::KEY)? } else { None };
+    let decrypts = key.map(|key| key.boolean()).transpose()?;
+    let bind = |source| Bind { field: item.clone(), source, target, is_read_only, decrypts };
     if source.is_empty() || source.starts_with('~') {
         return Ok(None);
     }
@@ -172,6 +177,8 @@ pub(in crate::spec) fn convert(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<b
         context.refuse_because(&bind.field, format!("cannot mount {shown}: {why}"), GIT_HINT);
         return Ok(true);
     }
+
+    decryption::note_if_undecided(b, bind)?;
 
     let unreadable = |why: io::Error| bind.field.fail(format!("cannot read {shown}: {why}"));
     let root = context.sources.root_of(context.project, &bind.source);
@@ -253,8 +260,10 @@ pub(super) fn mount_inner_volumes(b: &mut Builder<'_>, bind: &Bind<'_>) -> Resul
             && let Some(root) = context.sources.root_of(context.project, &source)
         {
             let field = bind.field.clone();
-            let inner =
-                Bind { field, source: source.clone(), target, is_read_only: bind.is_read_only };
+            // This mount does not name the path, even if that is a file.
+            let decrypts = bind.decrypts.or(Some(false));
+            let is_read_only = bind.is_read_only;
+            let inner = Bind { field, source: source.clone(), target, is_read_only, decrypts };
             volume(b, &inner, root)?;
         }
     }
@@ -293,7 +302,7 @@ fn volume(b: &mut Builder<'_>, bind: &Bind<'_>, root: &Path) -> Result<()> {
         field: bind.field.path.clone(),
         shown: shown(root),
         is_copy: false,
-        takes_raw_files: context.host.takes_raw_files(),
+        handling: BTreeMap::new(),
         path: project.dir.join(root),
         missing: context.sources.missing_in(project, root),
         mount_points: context.sources.volumes_in(project, root),
@@ -323,7 +332,7 @@ pub(super) fn copy(b: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()> {
         field: bind.field.path.clone(),
         shown: shown(&bind.source),
         is_copy: true,
-        takes_raw_files: b.context.host.takes_raw_files(),
+        handling: BTreeMap::new(),
         path: project.dir.join(&bind.source),
         missing: sources.missing_in(project, &bind.source),
         mount_points: sources.volumes_in(project, &bind.source),
@@ -351,8 +360,11 @@ fn mount(
         mounts::stack_label(context),
     ];
     pairs.extend((!subpath.is_empty()).then_some(("volume-subpath", subpath)));
+
+    let is_file = context.project.dir.join(&bind.source).is_file();
+    let handling = Handling::of(context.host, bind, is_file);
     let mut notes = context.notes.borrow_mut();
-    notes.seeds.entry(seed.volume.clone()).or_insert(seed);
+    notes.seeds.entry(seed.volume.clone()).or_insert(seed).add_mount(inside, handling);
     drop(notes);
     mounts::add(b, &bind.field, &pairs)
 }

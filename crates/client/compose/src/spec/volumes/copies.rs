@@ -10,8 +10,10 @@ use std::path::{Path, PathBuf};
 use wire::api::FileTarget;
 
 use super::binds::{self, Bind, NODE_HINT};
+use super::decryption::{Handling, RAW_HINT};
 use super::mounts;
-use crate::error::Result;
+use crate::error::{ComposeError, Result};
+use crate::sops::Encrypted;
 use crate::spec::context::Context;
 use crate::spec::files::{self, CONFIG_BYTES_MAX, File, FileKind, Source};
 use crate::spec::service::Builder;
@@ -39,7 +41,8 @@ pub(super) fn empty_directory(b: &mut Builder<'_>, bind: &Bind<'_>, target: &str
 /// Mounts a single file.
 pub(super) fn file(b: &mut Builder<'_>, bind: &Bind<'_>, metadata: &Metadata) -> Result<()> {
     if fit_in_configs(b.context, [(bind.source.clone(), metadata)]) {
-        config(b, (&bind.source, metadata), &bind.target)
+        let handling = Handling::of(b.context.host, bind, true);
+        config(b, (&bind.source, metadata), &bind.target, handling)
     } else {
         binds::copy(b, bind)
     }
@@ -65,13 +68,14 @@ pub(super) fn directory(builder: &mut Builder<'_>, bind: &Bind<'_>) -> Result<()
     };
     match entries.filter(is_small) {
         Some(entries) => {
+            let handling = Handling::of(context.host, bind, false);
             // An empty tmpfs hides the image's content.
             empty_directory(builder, bind, &bind.target)?;
             for (inside, metadata) in entries {
                 match binds::visible_target(&builder.field, bind, &inside)? {
                     Some(target) if metadata.is_dir() => empty_directory(builder, bind, &target)?,
                     Some(target) => {
-                        config(builder, (&bind.source.join(inside), &metadata), &target)?
+                        config(builder, (&bind.source.join(inside), &metadata), &target, handling)?
                     }
                     None => {}
                 }
@@ -90,8 +94,11 @@ fn fit_in_configs<'a>(
 ) -> bool {
     let known = &context.notes.borrow().files;
     let mut total: usize = known.values().map(|file| file.data.len()).sum();
-    let is_new =
-        |(source, _): &(PathBuf, _)| !known.contains_key(&binds::name_of(context.project, source));
+    let is_new = |(source, _): &(PathBuf, _)| {
+        let name = binds::name_of(context.project, source);
+        let kinds = [FileKind::Secret, FileKind::Config];
+        !kinds.into_iter().any(|kind| known.contains_key(&(name.clone(), kind)))
+    };
     files.into_iter().filter(is_new).all(|(_, metadata)| {
         let length = usize::try_from(metadata.len()).unwrap_or(usize::MAX);
         total = total.saturating_add(length);
@@ -155,34 +162,66 @@ fn config(
     builder: &mut Builder<'_>,
     (source, metadata): (&Path, &Metadata),
     target: &str,
+    handling: Handling,
 ) -> Result<()> {
     let context = builder.context;
-    let name = binds::name_of(context.project, source);
     // Configs can be read back from the cluster, so a file that is not world-readable becomes a
-    // secret if it fits in one. A decrypted file always does.
+    // secret if it fits in one.
     let is_private = metadata.mode() & 0o004 == 0 && metadata.len() < SECRET_BYTES_MAX;
-    let kind = if is_private || context.host.is_encrypted(&context.project.dir.join(source)) {
-        FileKind::Secret
-    } else {
-        FileKind::Config
+    let kind = if is_private { FileKind::Secret } else { FileKind::Config };
+    let file = match handling {
+        Handling::Decrypted => read_decrypted(context, source, kind)?,
+        _ => read_as_it_is(context, source, kind, handling)?,
     };
 
-    if !context.notes.borrow().files.contains_key(&name) {
-        let file =
-            File::new(context, kind, name.clone(), Source::File(context.project.dir.join(source)))?;
-        context
-            .notes
-            .borrow_mut()
-            .files
-            .insert(name.clone(), File { is_project_file: true, ..file });
-    }
-
-    let file = FileTarget {
+    let target = FileTarget {
         name: target.to_owned(),
         uid: metadata.uid().to_string(),
         gid: metadata.gid().to_string(),
         mode: metadata.mode() & 0o777,
     };
-    files::refer(builder, kind, name, file);
+    files::refer(builder, file.kind, file.name.clone(), target);
+
+    let key = (file.name.clone(), file.kind);
+    context.notes.borrow_mut().files.entry(key).or_insert(File { is_project_file: true, ..file });
     Ok(())
+}
+
+/// Reads a project file. If it is encrypted, the plain text becomes a secret whatever `kind` is.
+fn read_decrypted(context: &Context<'_>, source: &Path, kind: FileKind) -> Result<File> {
+    let path = context.project.dir.join(source);
+    let name = binds::name_of(context.project, source);
+    let kind = if context.host.is_encrypted(&path) { FileKind::Secret } else { kind };
+
+    // If the file can be read as it is, only its content stands in the way.
+    let is_readable = || context.host.raw_bytes(&path).is_ok();
+    File::new(context, kind, name, Source::File(path.clone())).map_err(|error| match error {
+        ComposeError::Unreadable(why) if is_readable() => {
+            ComposeError::Unreadable(format!("{why}\n{RAW_HINT}"))
+        }
+        error => error,
+    })
+}
+
+fn read_as_it_is(
+    context: &Context<'_>,
+    source: &Path,
+    kind: FileKind,
+    handling: Handling,
+) -> Result<File> {
+    let path = context.project.dir.join(source);
+    let mut name = binds::name_of(context.project, source);
+    let unreadable = |why: io::Error| files::unreadable(&name, &path.display().to_string(), &why);
+
+    let content = context.host.raw_bytes(&path).map_err(unreadable)?;
+    if let Some(warning) = handling.check(&path, &content).map_err(unreadable)? {
+        context.warn_together(binds::shown(source), warning);
+    }
+
+    // The secret with the usual name holds the plain text, which another mount may need.
+    let is_encrypted = Encrypted::recognize(&path, &content).is_some();
+    if kind == FileKind::Secret && is_encrypted && !context.host.takes_raw_files() {
+        name = binds::name_of(context.project, &source.join("encrypted"));
+    }
+    Ok(File::with_value(context, kind, name, Source::File(path), content))
 }

@@ -14,13 +14,25 @@ use types::naming::RESOLVE_STARTING_LABEL;
 use types::seed::DIRECTORY_LABEL;
 use types::{image_volume, shared_network};
 use wire::api::task_spec::Runtime;
-use wire::api::{ContainerSpec, ServiceSpec};
+use wire::api::{ContainerSpec, ServiceSpec, mount, secret_reference};
 
 use super::remembered::{Meanings, SOURCES_LABEL};
 use crate::load::Project;
 
 /// Paths of a node, by their paths in a container.
 type PathsByTarget = BTreeMap<String, PathBuf>;
+
+/// A secret that a service has in a small directory, whose files are mounted one by one.
+#[derive(Debug, Clone)]
+pub(super) struct SecretInDirectory {
+    /// Its name, without the version.
+    pub name: String,
+    /// Its path in the container.
+    pub target: String,
+    /// Its path in the directory.
+    pub inside: PathBuf,
+    pub is_world_readable: bool,
+}
 
 /// The mounts and network modes of a project's deployed services.
 #[derive(Debug, Clone, Default)]
@@ -31,6 +43,8 @@ pub(crate) struct Deployed {
     files: BTreeSet<String>,
     /// Those of them that stay copies even if their mount has `:rw`.
     lasting_copies: BTreeSet<String>,
+    /// The secrets in directories, by the names of their services.
+    secrets_in_directories: BTreeMap<String, Vec<SecretInDirectory>>,
     /// The volumes of project paths that services mount, with those paths.
     roots: BTreeMap<String, PathBuf>,
     /// The project paths whose volumes exist, but are not mounted.
@@ -109,7 +123,31 @@ pub(super) fn container_of(spec: &ServiceSpec) -> Option<&ContainerSpec> {
 pub(super) fn file_names(container: &ContainerSpec) -> impl Iterator<Item = &str> {
     let secrets = container.secrets.iter().map(|secret| secret.secret_name.as_str());
     let configs = container.configs.iter().map(|config| config.config_name.as_str());
-    secrets.chain(configs).map(|name| name.split_once(".v").map_or(name, |(stem, _)| stem))
+    secrets.chain(configs).map(without_version)
+}
+
+fn without_version(name: &str) -> &str {
+    name.split_once(".v").map_or(name, |(stem, _)| stem)
+}
+
+/// Returns the secrets on top of the empty tmpfs with which a small directory begins.
+fn secrets_in_directories(container: &ContainerSpec) -> Vec<SecretInDirectory> {
+    let mut found = Vec::new();
+    for directory in container.mounts.iter().filter(|m| m.r#type() == mount::Type::Tmpfs) {
+        for secret in &container.secrets {
+            if let Some(secret_reference::Target::File(file)) = &secret.target
+                && let Ok(inside) = Path::new(&file.name).strip_prefix(&directory.target)
+            {
+                found.push(SecretInDirectory {
+                    name: without_version(&secret.secret_name).to_owned(),
+                    target: file.name.clone(),
+                    inside: inside.to_owned(),
+                    is_world_readable: file.mode & 0o004 != 0,
+                });
+            }
+        }
+    }
+    found
 }
 
 /// Returns the paths of its node that a container writes to.
@@ -156,12 +194,20 @@ impl Deployed {
             }
         }
 
+        let secrets = secrets_in_directories(container);
+        self.secrets_in_directories.insert(annotations.name.clone(), secrets);
+
         let paths = written_paths(container);
         self.written.extend(paths.values().cloned());
         self.meanings.extend(meanings);
         if label.is_none() {
             self.unlabelled.insert(annotations.name, paths);
         }
+    }
+
+    /// Returns the secrets that the service with this name in the cluster has in directories.
+    pub(super) fn secrets_in_directories(&self, service: &str) -> &[SecretInDirectory] {
+        self.secrets_in_directories.get(service).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the project paths that have volumes.

@@ -4,7 +4,7 @@
 //! The conversion only notes the sources. The deploy reads them, and only if it must: a directory
 //! that is already in its volume may be large, or unreadable for the user.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -13,8 +13,7 @@ use std::path::{Path, PathBuf};
 use tar::{EntryType, Header};
 use types::seed::{FILE, Owner, ROOT, STORED_BYTES_MAX};
 
-use crate::placeholder;
-use crate::sops::Encrypted;
+use super::decryption::Handling;
 use crate::spec::files::{File, FileKind, Source};
 use crate::spec::{STACK_LABEL, names};
 
@@ -23,6 +22,9 @@ const PART_BYTES: usize = 480 << 10;
 
 /// Larger files are neither pointers nor small enough for a secret, and are not read twice.
 const CHECKED_BYTES_MAX: u64 = 1 << 20;
+
+/// The most files that one warning names.
+const NAMED_MAX: usize = 10;
 
 const BLOCK_BYTES: u64 = size_of::<Header>() as u64;
 
@@ -40,8 +42,8 @@ pub struct Seed {
     pub shown: String,
     /// Whether the volume is a read-only copy, of which each version has a volume of its own.
     pub is_copy: bool,
-    /// Whether encrypted files and placeholders are packed as they are, instead of being refused.
-    pub(super) takes_raw_files: bool,
+    /// What becomes of encrypted files and placeholders, by the mounted paths below `path`.
+    pub(super) handling: BTreeMap<PathBuf, Handling>,
     pub(super) path: PathBuf,
     /// Directories below `path` that are mounted but do not exist, so Docker would create them.
     pub(super) missing: BTreeSet<PathBuf>,
@@ -125,9 +127,7 @@ impl Seed {
                 && !metadata.is_dir()
                 && !self.mount_points.contains(relative)
             {
-                if !self.takes_raw_files {
-                    entry.check_content()?;
-                }
+                self.check_content(entry)?;
                 files.push(SeedFile {
                     relative: relative.to_owned(),
                     path: path.clone(),
@@ -146,9 +146,7 @@ impl Seed {
     pub fn pack<W: Write>(&self, out: W, with_times: bool) -> io::Result<W> {
         let mut archive = tar::Builder::new(out);
         self.visit(|entry| {
-            if !self.takes_raw_files {
-                entry.check_content()?;
-            }
+            self.check_content(entry)?;
             entry.append_to(&mut archive, with_times)
         })?;
         archive.into_inner()
@@ -179,6 +177,44 @@ impl Seed {
             template_driver: None,
             source: Source::File(self.path.clone()),
             label_pairs: vec![format!("{STACK_LABEL}={stack}")],
+        }
+    }
+
+    /// Returns warnings that name the encrypted files and placeholders which the archive has as
+    /// they are. Packing it reports a file that is unreadable or refused.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut found: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        let _reported_later = self.visit(|entry| {
+            if let Some(warning) = self.check_content(entry)? {
+                let shown = Path::new(&self.shown).join(entry.relative());
+                found.entry(warning).or_default().push(shown.display().to_string());
+            }
+            Ok(())
+        });
+
+        let line = |(warning, mut files): (&str, Vec<String>)| {
+            let more = if files.len() > NAMED_MAX { " and more" } else { "" };
+            files.truncate(NAMED_MAX);
+            format!("{}{more}: {warning}", files.join(", "))
+        };
+        found.into_iter().map(line).collect()
+    }
+
+    /// Notes that a service mounts the path `inside` of the source.
+    pub(super) fn add_mount(&mut self, inside: &Path, handling: Handling) {
+        let known = self.handling.entry(inside.to_owned()).or_insert(handling);
+        *known = handling.max(*known);
+    }
+
+    /// Applies the strictest handling of the mounts that have a file, and returns its warning.
+    fn check_content(&self, entry: &Entry) -> io::Result<Option<&'static str>> {
+        let mounts = self.handling.iter().filter(|(path, _)| entry.relative().starts_with(path));
+        let handling = mounts.map(|(_, handling)| *handling).max().unwrap_or(Handling::Raw);
+
+        let is_checked = handling != Handling::Raw && (1..=CHECKED_BYTES_MAX).contains(&entry.size);
+        match &entry.source {
+            Some((path, _)) if is_checked => handling.check(path, &fs::read(path)?),
+            _ => Ok(None),
         }
     }
 
@@ -222,6 +258,11 @@ impl Entry {
         Self { name, source: None, size: 0 }
     }
 
+    /// Returns its path in the volume.
+    fn relative(&self) -> &Path {
+        self.name.strip_prefix(ROOT).unwrap_or(&self.name)
+    }
+
     /// Calls `each` for a path, and returns the names in it, in order.
     fn visit(
         path: &Path,
@@ -254,24 +295,6 @@ impl Entry {
             .collect::<io::Result<Vec<PathBuf>>>()?;
         names.sort();
         Ok(names)
-    }
-
-    /// Rejects a placeholder, and a file of SOPS, whose plain text would end up on a node's disk.
-    fn check_content(&self) -> io::Result<()> {
-        let Some((path, _)) = &self.source else { return Ok(()) };
-        if self.size == 0 || self.size > CHECKED_BYTES_MAX {
-            return Ok(());
-        }
-
-        let content = fs::read(path)?;
-        placeholder::check(&content)?;
-        if Encrypted::recognize(path, &content).is_some() {
-            return Err(io::Error::other(
-                "it is encrypted with SOPS, and is not decrypted into a volume\nhint: move it out \
-                 of this directory, or set SWARMCTL_RAW_FILES=1 to deploy all files as they are",
-            ));
-        }
-        Ok(())
     }
 
     fn owner(&self) -> Owner {
