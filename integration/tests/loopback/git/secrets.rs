@@ -82,9 +82,12 @@ fn files_that_0_6_0_has_decrypted_in_a_directory_stop_every_deploy_until_the_mou
         let up = |program: &str| {
             site.sh(&format!("cd shop; SOPS_AGE_KEY_FILE=../../key {program} compose up -d"))
         };
-        let secrets = || site.ok("swarmctl service inspect shop_web | grep -c SecretName || true");
+        let has_secret = || {
+            let spec = site.ok("swarmctl service inspect --format '{{json .Spec}}' shop_web");
+            spec.map(|spec| spec.contains("SecretName"))
+        };
         up(&old.swarmctl().display().to_string())?.ok()?;
-        assert_eq!(secrets()?, "1");
+        assert!(has_secret()?);
 
         let by_hand = up("swarmctl")?.refused(1)?;
         site.ok("swarmctl git resume shop")?;
@@ -96,12 +99,12 @@ fn files_that_0_6_0_has_decrypted_in_a_directory_stop_every_deploy_until_the_mou
                 assert_has(&message, part);
             }
         }
-        assert_eq!(secrets()?, "1");
+        assert!(has_secret()?);
 
         let long = "{type: bind, source: ./www, target: /www, read_only: true, x-decrypt: false}";
         site.push_project(&mounting(long))?;
         site.ok("swarmctl git sync shop")?;
-        assert_eq!(secrets()?, "0");
+        assert!(!has_secret()?);
         Ok(())
     })
 }

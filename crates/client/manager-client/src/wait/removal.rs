@@ -112,22 +112,26 @@ async fn until_gone(
     show: impl Fn(String),
     mut wait: Wait,
 ) -> Result<()> {
+    let shown = |error: CliError| {
+        if error.is_transient() {
+            show(error.to_string());
+        }
+        error
+    };
+
     loop {
         match follow(client, tasks, &show, &mut wait).await {
             Ok(Count::AllStopped) => return Ok(()),
             Ok(Count::SomeRemain) => wait.pause().await,
             Ok(Count::Unsupported) => break,
-            Err(error) => {
-                let text = error.to_string();
-                wait.outlast(error).await?;
-                show(text);
-            }
+            Err(error) => wait.outlast(shown(error)).await?,
         }
     }
 
     // A leader of 0.1.0 does not stream the counts.
     loop {
-        let progress = wait.ask(|| compat::count_remaining(client, tasks)).await?;
+        let count = || async { compat::count_remaining(client, tasks).await.map_err(shown) };
+        let progress = wait.ask(count).await?;
         if Remaining::of(&progress).report(&show) {
             return Ok(());
         }
