@@ -135,6 +135,11 @@ pub(crate) enum Command {
     /// Back up and restore volumes, and manage backup targets
     #[command(subcommand)]
     Backup(crate::volume::backup::Command),
+    /// List the points to which data can return, and their commands
+    ///
+    /// This changes nothing. It shows backups, snapshots from before upgrades, and other copies of
+    /// volumes. If a node or the quorum is lost, the command for that comes first.
+    Restore(crate::restore::RestoreArgs),
     /// Manage users, their roles and their credentials
     #[command(subcommand)]
     User(crate::user::Command),
@@ -292,6 +297,7 @@ impl Cli {
                 let is_local = !selection.is_remote()?;
                 Box::pin(crate::doctor::run(connect().await, is_local, &args)).await
             }
+            Command::Restore(args) => Box::pin(crate::restore::run(connect().await, &args)).await,
             Command::Version(args) => version::run(connect().await, &args).await,
             Command::Console(args) => Box::pin(crate::console::run(&selection, args)).await,
             Command::Compose(args) => {
@@ -361,6 +367,7 @@ impl Command {
             Self::Version(_)
             | Self::Completion { .. }
             | Self::Doctor(_)
+            | Self::Restore(_)
             | Self::Compose(_)
             | Self::Console(_)
             | Self::Man { .. }

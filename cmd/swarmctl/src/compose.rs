@@ -27,6 +27,7 @@ mod rollback;
 mod run;
 pub(crate) mod snapshots;
 mod start;
+mod status;
 mod stop;
 mod stored;
 mod streams;
@@ -104,6 +105,8 @@ enum Command {
     Up(up::UpArgs),
     /// Remove the services, networks, secrets and configs of the project
     Down(down::DownArgs),
+    /// Show the release, services, URLs, backups and problems of the project
+    Status(status::StatusArgs),
     /// List the releases of the project, or show one
     History(history::HistoryArgs),
     /// Return the project to an earlier release
@@ -244,6 +247,7 @@ async fn run_command(
         Command::Down(args) => {
             Box::pin(down::run(&connect().await?, &project, &args, dry_run)).await
         }
+        Command::Status(args) => Box::pin(status::run(&connect().await?, &project, &args)).await,
         Command::History(args) => Box::pin(history::run(&connect().await?, &project, &args)).await,
         Command::Rollback(args) => {
             Box::pin(rollback::run(&connect().await?, &project, &args, dry_run)).await

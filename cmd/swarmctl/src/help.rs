@@ -47,6 +47,9 @@ compose sync ./dags
 compose port-forward db 15432:5432
 port-forward shop_db 5432
 compose logs --follow --tail 10 web
+restore shop
+compose status
+compose status --format json
 compose history
 compose history 4
 compose env set DB_PASSWORD

@@ -28,6 +28,7 @@ mod member_sets;
 mod network;
 mod node;
 mod port_forward;
+mod restore;
 mod secret_config;
 mod service;
 mod stack;

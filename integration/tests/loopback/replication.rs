@@ -253,10 +253,12 @@ fn lose_primary_after_reboot_of_standby(cluster: &mut Cluster, nodes: &Nodes) ->
     assert_has(&unconfirmed, "only the copy on node n3 has are lost for good");
     assert_has(&unconfirmed, "nothing was changed");
     assert_eq!(wait_status(cluster, "unavailable")?["PrimaryNode"], "n3");
-    advice("latest writes, run `swarmctl volume promote {volume} {node} --force`")
-        .printed_in(&stderr)?
-        .with(&["--yes"])
-        .run(cluster, 0)?;
+    let promote = advice("latest writes, run `swarmctl volume promote {volume} {node} --force`");
+    let listed = advice("swarmctl volume promote {name} {node} --force")
+        .printed_in(&ctl(cluster, "restore shop")?.ok()?)?;
+    let promote = promote.printed_in(&stderr)?;
+    assert_has(&stderr, &listed.lines()?[0].join(" "));
+    promote.with(&["--yes"]).run(cluster, 0)?;
     wait_on(cluster, "n2")?;
     wait_output(cluster, "events --filter action=promoted", "on n2 by force").map(drop)
 }

@@ -39,7 +39,7 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn fetch(client: &Client) -> Result<StatusResponse> {
+pub(crate) async fn fetch(client: &Client) -> Result<StatusResponse> {
     call("ask for the status", client.cluster().status(StatusRequest {})).await
 }
 

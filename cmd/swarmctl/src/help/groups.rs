@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: [(&str, &str); 7] = [
     ("Get started", "machine ingress compose logs console doctor"),
     ("Run applications", "service stack git exec port-forward route image secret config network"),
-    ("Keep data", "volume backup"),
+    ("Keep data", "volume backup restore"),
     ("Watch and troubleshoot", "alert events top task"),
     ("Manage the cluster", "cluster node join-token leave import"),
     ("Manage access", "user context ca"),

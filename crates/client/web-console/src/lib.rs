@@ -6,7 +6,8 @@
 //! manager.
 //!
 //! `app` routes a request, `load` fetches the data, `pages` turns it into a `view` without any I/O,
-//! and the templates render the view as HTML, escaping every value.
+//! and the templates render the view as HTML, escaping every value. [`application`] gives the same
+//! verdicts to `swarmctl compose status`.
 
 mod actions;
 mod app;
@@ -28,5 +29,8 @@ mod view;
 mod visitor;
 mod websocket;
 
+pub use load::applications::application;
 pub use local::LocalConsole;
+pub use pages::applications::Protection;
+pub use pages::status::{Application, ApplicationRoute, ApplicationService, ApplicationVolume};
 pub use visitor::Visitor;

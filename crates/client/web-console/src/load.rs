@@ -1,6 +1,6 @@
 //! Fetches the data of each page.
 
-mod applications;
+pub(crate) mod applications;
 mod history;
 
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! Turns control API responses into pages. This module does no I/O and reads no clock.
 
-mod applications;
+pub(crate) mod applications;
 pub(crate) mod cluster;
 mod entry;
 pub(crate) mod git;
@@ -14,6 +14,7 @@ pub(crate) mod routes;
 pub(crate) mod services;
 pub(crate) mod settings;
 pub(crate) mod stacks;
+pub(crate) mod status;
 pub(crate) mod suspects;
 pub(crate) mod tasks;
 mod variables;

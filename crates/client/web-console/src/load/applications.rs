@@ -1,10 +1,13 @@
 //! Fetches what the pages of applications show besides their services.
 
-use manager_client::client::Client;
-use manager_client::variables;
+use manager_client::client::{Client, call};
+use manager_client::error::{CliError, Result};
+use manager_client::{variables, worst_case};
+use wire::swarm::v1::ListProblemsRequest;
 
-use super::{git_sources, optional, storage};
+use super::{git_sources, ingress, optional, snapshot, storage};
 use crate::pages::Snapshot;
+use crate::pages::status::{self, Application};
 
 /// Adds the backups and the Git sources, and the variables of `stack` unless that is empty. An
 /// older leader lacks some of these calls, and the page then omits their parts.
@@ -22,4 +25,35 @@ pub(super) async fn add(client: &Client, snapshot: &mut Snapshot, stack: &str) {
     snapshot.storage = volumes;
     snapshot.git_sources = sources.unwrap_or_default();
     snapshot.variables = stored.unwrap_or_default();
+}
+
+/// Returns the state of the application that a stack runs, as the console judges it. Unlike a page,
+/// it waits for every part, so that a slow answer is not taken for an empty one.
+///
+/// # Errors
+/// Fails if there is no such project, or a request fails.
+pub async fn application(client: &Client, stack: &str) -> Result<Application> {
+    let mut known = Box::pin(snapshot(client, "/stack", stack)).await?;
+    let mut alerts = client.alerts();
+    let listed = call("list the problems", alerts.list_problems(ListProblemsRequest {})).await?;
+
+    let mut worst_case = None;
+    if known.status.has_quorum {
+        known.ingress = unless_too_old(Box::pin(ingress(client)).await)?;
+        known.storage = Some(unless_too_old(Box::pin(storage(client, "")).await)?);
+        known.git_sources = unless_too_old(git_sources(client, "").await)?;
+        worst_case = worst_case::of(client, stack).await;
+    }
+
+    let no_such = || CliError::NoSuch { kind: "project", wanted: stack.to_owned() };
+    let application = status::of(&known, stack, &listed.problems).ok_or_else(no_such)?;
+    Ok(Application { worst_case, ..application })
+}
+
+/// A leader that does not know a feature has none of its objects.
+fn unless_too_old<T: Default>(answer: Result<T>) -> Result<T> {
+    match answer {
+        Err(error) if error.is_unimplemented() => Ok(T::default()),
+        answer => answer,
+    }
 }

@@ -128,7 +128,7 @@ fn release(snapshot: &Snapshot, stack: &str) -> Cell {
     cell.note(notes.join("\n"))
 }
 
-fn unsuccessful(release: &pb::ReleaseSummary) -> Option<String> {
+pub(super) fn unsuccessful(release: &pb::ReleaseSummary) -> Option<String> {
     let what = match release.state() {
         ReleaseState::Deployed => return None,
         ReleaseState::Deploying => "is being deployed",
@@ -140,31 +140,63 @@ fn unsuccessful(release: &pb::ReleaseSummary) -> Option<String> {
     Some(format!("release {} {what}", release.number))
 }
 
-/// A stack is only as well protected as its worst volume.
-fn backup(snapshot: &Snapshot, members: &[&pb::ServiceSummary]) -> Cell {
-    let Some(storage) = &snapshot.storage else { return Cell::text("") };
+/// The state of a volume's backups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protection {
+    /// It is a cache, for which no task waits.
+    NotNeeded,
+    /// It holds data, and no backup has succeeded.
+    Missing,
+    /// It has a backup, but also a problem such as an overdue one.
+    Failing,
+    /// It has a backup, and no problem.
+    BackedUp,
+}
+
+pub(super) fn protection(storage: &Storage, volume: &pb::LocalVolume) -> Protection {
+    if !needs_backup(storage, volume) {
+        Protection::NotNeeded
+    } else if last_backup_ns(storage, volume) == 0 {
+        Protection::Missing
+    } else if records_of(storage, volume).any(|health| !health.problem.is_empty()) {
+        Protection::Failing
+    } else {
+        Protection::BackedUp
+    }
+}
+
+/// Returns the volumes that these services mount.
+pub(super) fn mounted_by<'a>(
+    storage: &'a Storage,
+    members: &[&pb::ServiceSummary],
+) -> Vec<&'a pb::LocalVolume> {
     let is_mounted = |volume: &&pb::LocalVolume| {
         members.iter().any(|service| volume.services.contains(&service.name))
     };
-    let mounted = storage.volumes.iter().filter(is_mounted);
-    let volumes: Vec<_> = mounted.filter(|volume| needs_backup(storage, volume)).collect();
+    storage.volumes.iter().filter(is_mounted).collect()
+}
 
-    let times: Vec<_> = volumes.iter().map(|volume| last_backup_ns(storage, volume)).collect();
-    let Some(&oldest_ns) = times.iter().min() else {
+/// A stack is only as well protected as its worst volume.
+fn backup(snapshot: &Snapshot, members: &[&pb::ServiceSummary]) -> Cell {
+    let Some(storage) = &snapshot.storage else { return Cell::text("") };
+    let mut volumes = mounted_by(storage, members);
+    volumes.retain(|volume| protection(storage, volume) != Protection::NotNeeded);
+    let count = |wanted| volumes.iter().filter(|one| protection(storage, one) == wanted).count();
+
+    let Some(oldest_ns) = volumes.iter().map(|volume| last_backup_ns(storage, volume)).min() else {
         return Cell::styled("muted", "nothing to back up");
     };
-    let missing = times.iter().filter(|at_ns| **at_ns == 0).count();
-    if missing == times.len() {
+    let missing = count(Protection::Missing);
+    if missing == volumes.len() {
         return Cell::badge(tone::WARN, "none");
     }
     if missing > 0 {
-        let note = format!("none for {missing} of {} volumes", times.len());
+        let note = format!("none for {missing} of {} volumes", volumes.len());
         return Cell::badge(tone::WARN, "incomplete").note(note);
     }
 
     let age = snapshot.ago(oldest_ns).text;
-    let mut records = volumes.iter().flat_map(|volume| records_of(storage, volume));
-    if records.any(|health| !health.problem.is_empty()) {
+    if count(Protection::Failing) > 0 {
         return Cell::badge(tone::WARN, "problem").note(format!("last success {age}"));
     }
     Cell::styled("nowrap", age)
@@ -219,7 +251,7 @@ fn records_of<'a>(
 }
 
 /// Returns when the newest backup of a volume began, or 0.
-fn last_backup_ns(storage: &Storage, volume: &pb::LocalVolume) -> u64 {
+pub(super) fn last_backup_ns(storage: &Storage, volume: &pb::LocalVolume) -> u64 {
     records_of(storage, volume).map(|health| health.last_success_ns).max().unwrap_or(0)
 }
 

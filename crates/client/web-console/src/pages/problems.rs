@@ -8,7 +8,7 @@ use wire::swarm::v1 as pb;
 use super::{Snapshot, suspects};
 use crate::view::{Cell, Problem, path, tone};
 
-fn key(problem: &pb::Problem) -> String {
+pub(super) fn key(problem: &pb::Problem) -> String {
     let kind = &problem.object_kind;
     let name = &problem.object_name;
     format!("{} {kind} {name}", problem.kind)
@@ -68,13 +68,16 @@ fn failing_service<'a>(
         return failing(&problem.object_name);
     }
 
-    // The problem may hide a part of the route's rule.
+    let is_meant =
+        |route: &&pb::RouteStatus| problem.kind == "route-failing" && is_about(problem, route);
+    snapshot.ingress.routes.iter().filter(is_meant).find_map(|route| failing(&route.service))
+}
+
+/// Whether the problem of a route means this one. It may hide a part of the route's rule.
+pub(super) fn is_about(problem: &pb::Problem, route: &pb::RouteStatus) -> bool {
     let address =
         |name: &str| name.trim_start_matches("http://").split(' ').next().map(str::to_owned);
-    let is_meant = |route: &&pb::RouteStatus| {
-        problem.kind == "route-failing" && address(&route.route) == address(&problem.object_name)
-    };
-    snapshot.ingress.routes.iter().filter(is_meant).find_map(|route| failing(&route.service))
+    address(&route.route) == address(&problem.object_name)
 }
 
 fn to_view(snapshot: &Snapshot, problem: &pb::Problem) -> Problem {

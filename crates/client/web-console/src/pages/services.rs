@@ -24,7 +24,7 @@ fn badge(snapshot: &Snapshot, service: &pb::ServiceSummary) -> Cell {
 }
 
 /// The running replicas of a service, or the tasks of a job's current run.
-fn tasks(service: &pb::ServiceSummary) -> Cell {
+pub(super) fn tasks(service: &pb::ServiceSummary) -> Cell {
     let running = service.running;
     let desired = service.desired;
     if !is_job(service) {
