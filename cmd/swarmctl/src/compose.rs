@@ -70,7 +70,7 @@ struct ProjectArgs {
     /// Compose file, or "-" (may be repeated; default: compose.yaml and its override file)
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Name of the project and its stack (default: the name of the project directory)
+    /// Name of the project (default: the name of the project directory)
     #[arg(short = 'p', long, value_name = "NAME", value_parser = project_name)]
     project_name: Option<String>,
     /// Directory at which relative paths begin (default: that of the first file)
@@ -180,6 +180,7 @@ pub(crate) async fn run(
     is_remote: bool,
     args: ComposeArgs,
 ) -> Result<()> {
+    deploy::say_project();
     let ComposeArgs { mut project, dry_run, progress: _, command } = args;
     let prepared = Box::pin(previews::prepare(&connect, &mut project, &command, dry_run)).await?;
     let previews::Prepared::Run(url) = prepared else {

@@ -25,7 +25,7 @@ use crate::wait::WaitArgs;
 /// Commands about stacks.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Make the cluster hold what compose files declare, and wait until it runs
+    /// Deploy or update a stack from compose files, and wait until it runs
     #[command(alias = "up")]
     Deploy(deploy::DeployArgs),
     /// Show or change the hosts, ports, quota and objects that the deployers of a stack may use
@@ -51,7 +51,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         query: QueryArgs,
     },
-    /// Remove stacks with all that was made for them, but for volumes
+    /// Remove stacks with their networks, secrets and configs; volumes are kept
     #[command(alias = "remove", alias = "down")]
     Rm {
         #[command(flatten)]

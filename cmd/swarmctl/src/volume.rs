@@ -51,7 +51,7 @@ pub(crate) enum Command {
     /// Show and verify the copies of replicated volumes
     #[command(subcommand)]
     Replication(replication::Command),
-    /// Back up a volume to a backup target, and print the ID of the snapshot
+    /// Back up a volume to a backup target, and print the ID of the backup
     Backup(create::BackupArgs),
     /// Replace the data of a volume with a backup, on any node, and restart its tasks there
     Restore(restore::RestoreArgs),

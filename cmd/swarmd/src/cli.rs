@@ -347,7 +347,7 @@ pub(crate) struct KitArgs {
     /// With a kit, search only this backup target (default: all)
     #[arg(long, value_name = "NAME")]
     pub target: Option<String>,
-    /// With a kit, restore the snapshot with this ID or prefix (default: the newest)
+    /// With a kit, restore the backup with this ID or prefix (default: the newest)
     #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub snapshot: Option<String>,
     /// With a kit, use the S3 keys in this file, because those in the kit have changed

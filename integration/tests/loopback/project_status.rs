@@ -62,6 +62,6 @@ fn the_status_of_a_project_has_its_parts_and_says_whether_it_survives_a_machine(
         Ok(status(cluster, "shop").ok().filter(|shop| shop["HasQuorum"] == false))
     })?;
     assert!(shop["Volumes"].is_null() && shop["SurvivesMachine"].is_null(), "{shop:#}");
-    assert_eq!(shop["Services"].as_array().map(Vec::len), Some(2));
+    assert_eq!(shop["Services"].as_array().map(Vec::len), Some(3));
     Ok(())
 }

@@ -354,7 +354,7 @@ fn a_deploy_that_was_suspended_during_its_build_does_not_replace_a_later_one() -
     later?;
 
     assert_eq!(slow.wait()?.code(), Some(1));
-    assert_has(team.read("slow"), "a later command has changed stack live");
+    assert_has(team.read("slow"), "a later command has changed project live");
     assert_eq!(team.image("live")?, main);
     Ok(())
 }

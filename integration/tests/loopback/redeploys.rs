@@ -69,7 +69,7 @@ fn a_project_does_not_take_over_the_service_of_another() -> Result<()> {
     up(&cluster, "shop", "  admin_db: {Q}", "")?.ok()?;
     let before = inspect(&cluster, "shop_admin_db", ".Spec")?;
     let refusal = up(&cluster, "shop_admin", "  db: {Q}", "")?.refused(1)?;
-    assert_has(refusal, "service shop_admin_db belongs to stack shop\n");
+    assert_has(refusal, "service shop_admin_db belongs to project shop\n");
     assert_eq!(inspect(&cluster, "shop_admin_db", ".Spec")?, before);
     Ok(())
 }

@@ -200,7 +200,7 @@ fn two_deploys_of_a_stack_run_one_after_the_other() -> Result<()> {
         said += &String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{said}");
     }
-    assert_has(said, "waiting for the deploy of stack shop");
+    assert_has(said, "waiting for the deploy of project shop");
     assert_eq!(shop.history(0)?, "1=deployed, 2=deployed");
     let last = shop.run(0, "compose -p shop history --format {{.Images}}")?.ok()?;
     shop.assert_runs(0, last.trim().rsplit(':').next().unwrap_or_default())

@@ -3,9 +3,10 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::Result;
-use integration::{Cluster, Role, program_or_skip};
+use integration::{Binaries, Cluster, Role, program_or_skip};
 
 use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
@@ -172,7 +173,11 @@ fn a_lost_quorum_comes_first() -> Result<()> {
     assert_eq!(listed.code, 1);
 
     cluster.stop(0)?;
-    cluster.swarmd(0, &["recover"])?.ok()?;
+    assert!(listed.out.trim_end().ends_with("  swarmd recover"), "{}", listed.out);
+    let mut compare = Command::new(Binaries::built()?.swarmd());
+    compare.args(["recover", "--state-dir"]).arg(&cluster.node(0).state_dir);
+    assert!(compare.output()?.status.success());
+
     advice("start the most recent one with `swarmd run --force-new-cluster`")
         .printed_in(&listed.out)?
         .run(&mut cluster, 0)?;

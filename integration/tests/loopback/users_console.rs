@@ -183,7 +183,7 @@ fn a_rollback_and_a_shell_are_held_to_the_stack_and_the_origin_and_audited() -> 
     assert_has(roll_back("id=shop&number=1&newest=2")?, "number=3");
     site.eventually("root service inspect shop_web -f '{{json .Spec}}' | grep PASSWORD=canary")?;
     let restore = |form| console.post("ci", "/volume/restore", form);
-    assert_has(restore("id=shop_data&slot=0")?, "choose a snapshot");
+    assert_has(restore("id=shop_data&slot=0")?, "choose a backup");
     assert_has(restore("id=shop_data&slot=0&snapshot=1234")?, "choose between");
     assert_has(restore("id=shop_data&slot=0&snapshot=1234&into=copy")?, "enter the name");
     assert_has(restore("id=shop_data&slot=0&snapshot=1234&into=live&name=x")?, "named a new");

@@ -116,7 +116,7 @@ impl Story {
         self.prints("ps | grep -c ' sh$' || true", "0")
     }
 
-    fn restore_a_snapshot(&self) -> Result<()> {
+    fn restore_a_backup(&self) -> Result<()> {
         // The first backup, which begins by itself, could be in the way.
         self.cluster.wait("a backup", SLOW, |cluster| {
             ctl(cluster, 0, "volume backup shop_data")?.ok().map(Some)
@@ -124,7 +124,7 @@ impl Story {
         self.prints("echo overwritten | tee /data/x", "overwritten")?;
         let browser = self.open("/stack?id=shop")?;
         browser.click("td a", "shop_data")?;
-        browser.click("td button", "Snapshots")?;
+        browser.click("td button", "Backups")?;
         browser.click("td a", "Restore")?;
         browser.shows("swarmctl volume restore --snapshot")?;
         browser.click("input[value=live]", "")?;
@@ -158,7 +158,7 @@ fn a_user_controls_an_application_in_a_browser() -> Result<()> {
     story.search_the_logs()?;
     story.roll_back()?;
     story.use_the_shell()?;
-    story.restore_a_snapshot()?;
+    story.restore_a_backup()?;
     story.recover_the_node()?;
     let audit = std::fs::read_to_string(story.cluster.dir().join("audit"))?;
     for entry in ["Releases/Rollback", "Exec/Run", "restore slot=1", "NodeLoss/Recover"] {

@@ -258,7 +258,7 @@ fn check_unchanged_deploy(transcript: &Transcript) -> Result<()> {
     let block = transcript.blocks.iter().find(|block| block.script == "swarmctl compose up -d\n");
     let output = &block.context("the page does not deploy the unchanged file")?.output;
 
-    assert!(output.ends_with("Stack shop is up to date.\n"), "{output}");
+    assert!(output.ends_with("Project shop is up to date.\n"), "{output}");
     assert!(output.lines().filter(|line| !line.is_empty()).count() <= QUIET_LINES_MAX, "{output}");
     for noise in ["warning", "hint:", "note:", "worst case"] {
         assert!(!output.to_lowercase().contains(noise), "{output}");

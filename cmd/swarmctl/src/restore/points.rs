@@ -33,7 +33,7 @@ impl Kind {
         }
     }
 
-    /// Whether it is no point, but something to repair first.
+    /// Whether it is something to repair first, instead of a point.
     pub(super) fn is_loss(self) -> bool {
         matches!(self, Self::LostQuorum | Self::LostNode)
     }

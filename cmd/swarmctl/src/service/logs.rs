@@ -57,7 +57,7 @@ struct CommonArgs {
     grep: Option<Regex>,
     #[command(flatten)]
     context_lines: ContextArgs,
-    /// Show only the lines of this release of the stack
+    /// Show only the lines of this release
     #[arg(long, value_name = "NUMBER", conflicts_with = "follow")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     release: Option<u64>,

@@ -1,4 +1,4 @@
-//! `backup …`: backup targets, snapshots and operations.
+//! `backup …`: backup targets, backups and operations.
 
 pub(crate) mod create;
 mod drill;
@@ -31,7 +31,7 @@ pub(crate) enum Command {
     Target(target::Command),
     /// Show the schedule, the last backup and the problems of each volume
     Status(ListArgs),
-    /// List the snapshots of a volume, or of the cluster state
+    /// List the backups of a volume, or of the cluster state
     #[command(alias = "list")]
     Ls {
         /// Volume name (default: the cluster state)
@@ -105,11 +105,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             }
 
             let request = repository.request(Kind::List, volume.as_deref().unwrap_or_default());
-            let listed = operation::perform(client, "list the snapshots", request).await?;
+            let listed = operation::perform(client, "list the backups", request).await?;
             if volume.is_none() && !list.quiet {
-                out::note(
-                    "These are snapshots of the cluster state. Name a volume to see its own.",
-                );
+                out::note("These are backups of the cluster state. Name a volume to see its own.");
             }
             let snapshots = listed.outcome.unwrap_or_default().snapshots;
             show::snapshots(&snapshots, &listed.origin, &list)

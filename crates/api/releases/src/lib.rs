@@ -66,9 +66,9 @@ fn find<'a>(state: &'a State, stack: &str, number: u64) -> Result<&'a Arc<Releas
     }
     let kept: Vec<_> = all.iter().rev().map(|r| r.number.to_string()).collect();
     Err(ControlError::Precondition(match &kept[..] {
-        [] => format!("stack {stack} has no releases"),
+        [] => format!("project {stack} has no releases"),
         kept => format!(
-            "stack {stack} has no release {number}; the kept releases are {}",
+            "project {stack} has no release {number}; the kept releases are {}",
             kept.join(", ")
         ),
     }))

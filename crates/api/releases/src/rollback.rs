@@ -69,7 +69,7 @@ pub fn roll_back(
     release.members = members(&state, target, release.is_confined)?;
     let is_waiting = |member: &Member| member.state == MemberState::Waiting;
     if target.id == newest.id && !undoes_command && !release.members.iter().any(is_waiting) {
-        return Ok(nothing(format!("the stack already runs release {number}")));
+        return Ok(nothing(format!("the project already runs release {number}")));
     }
 
     let mut restored = restore::Restored::default();
@@ -133,7 +133,7 @@ fn default_target<'a>(state: &'a State, newest: &Release) -> Result<&'a Arc<Rele
         .find(|release| release.number < below && release.state == ReleaseState::Deployed);
     target.ok_or_else(|| {
         ControlError::Precondition(format!(
-            "stack {stack} has no successful release before release {below}"
+            "project {stack} has no successful release before release {below}"
         ))
     })
 }

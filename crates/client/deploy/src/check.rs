@@ -156,7 +156,8 @@ pub(crate) fn report_result(answer: &CheckChangesResponse) -> Result<()> {
     let explain = |why: &String| Source::ComposeKeys.explain(why);
     let refusals: Vec<_> = answer.refusals.iter().map(explain).collect();
     let why = join_refusals(&refusals);
-    Err(CliError::Failed(format!("cannot deploy the stack, nothing was changed: {why}")))
+    let noun = crate::noun::noun();
+    Err(CliError::Failed(format!("cannot deploy the {noun}, nothing was changed: {why}")))
 }
 
 /// Puts all causes first, and then each distinct hint on a line of its own.

@@ -20,7 +20,7 @@ pub(crate) fn check(plan: &Plan) -> Result<()> {
     if plan.options.dialect == Dialect::Compose && !conflicts.is_empty() {
         let why = conflicts.join("; ");
         return Err(CliError::Failed(format!(
-            "cannot deploy the stack, nothing was changed: {why}\n{HINT}"
+            "cannot deploy the project, nothing was changed: {why}\n{HINT}"
         )));
     }
 
@@ -77,8 +77,9 @@ pub(crate) fn check_owner(outsider: &Service) -> Result<()> {
     match annotations.and_then(|a| Some((&a.name, a.labels.get(STACK_LABEL)?))) {
         None => Ok(()),
         Some((name, stack)) => Err(CliError::Failed(format!(
-            "cannot deploy the stack, nothing was changed: service {name} belongs to stack \
-             {stack}\nhint: rename the service in the file, or choose another project name"
+            "cannot deploy the {noun}, nothing was changed: service {name} belongs to {noun} \
+             {stack}\nhint: rename the service in the file, or choose another {noun} name",
+            noun = crate::noun::noun()
         ))),
     }
 }

@@ -191,8 +191,8 @@ impl Plan {
             }
         }
 
-        let send =
-            || async { call("deploy the stack", client.releases().start(request.clone())).await };
+        let attempt = format!("deploy the {}", crate::noun::noun());
+        let send = || async { call(&attempt, client.releases().start(request.clone())).await };
         let release = unanswered::start(&request, wait.timeout, send).await?;
         Ok(Some((release, steps)))
     }

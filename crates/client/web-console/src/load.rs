@@ -269,7 +269,7 @@ async fn storage(client: &Client, name: &str) -> Result<Storage> {
 }
 
 pub(crate) async fn one_operation(client: &Client, id: &str) -> Result<pb::OperationStatus> {
-    let hint = "a list of snapshots is kept for 10 minutes; list them again on the volume's page";
+    let hint = "a list of backups is kept for 10 minutes; list them again on the volume's page";
     let found = match id {
         "" => Vec::new(),
         _ => (operation::list(client, id).await)

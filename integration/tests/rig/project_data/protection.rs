@@ -57,7 +57,7 @@ volumes: {data: {x-backup: disk}}";
 
     run(&shop, "echo second > /var/db/rows")?;
     let backup = back_up(&shop)?;
-    has(&backup.err, &format!("volume {inner} has snapshot"));
+    has(&backup.err, &format!("volume {inner} has backup"));
     assert_eq!(backup.ok()?.lines().count(), 1);
 
     run(&shop, "echo third > /var/db/rows")?;

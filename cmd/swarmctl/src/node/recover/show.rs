@@ -62,7 +62,7 @@ pub(super) fn restored(done: &OperationStatus) {
         let id = &snapshot.id;
         let time = listing::time(snapshot.time_ns);
         let volume = &done.volume;
-        out::note(&format!("restored volume {volume} from snapshot {id:.8} of {time}"));
+        out::note(&format!("restored volume {volume} from backup {id:.8} of {time}"));
     }
     if !outcome.message.is_empty() {
         out::note_with_hints(&format!("warning: {}", outcome.message));

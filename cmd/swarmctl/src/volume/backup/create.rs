@@ -25,7 +25,7 @@ pub(crate) struct BackupArgs {
     /// Read the files without a pause; only for files that do not change
     #[arg(long, conflicts_with = "max_pause")]
     live: bool,
-    /// Take a snapshot that pauses containers for at most this long (default: 10s)
+    /// Pause the containers for at most this long, to get consistent files (default: 10s)
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     max_pause: Option<Duration>,
     /// Print the ID of the operation instead of waiting for it
@@ -37,7 +37,7 @@ pub(crate) struct BackupArgs {
     volumes: Vec<String>,
 }
 
-/// Backs up volumes, and prints the ID of each snapshot.
+/// Backs up volumes, and prints the ID of each backup.
 pub(crate) async fn run(client: &Client, mut args: BackupArgs) -> Result<()> {
     for volume in &mut args.volumes {
         *volume = names::resolve(client, volume).await?;
@@ -85,7 +85,7 @@ pub(crate) async fn run(client: &Client, mut args: BackupArgs) -> Result<()> {
             Ok(done) => {
                 let volume = done.volume.clone();
                 let id = note_outcome(done);
-                out::note(&format!("volume {volume} has snapshot {id}"));
+                out::note(&format!("volume {volume} has backup {id}"));
             }
             Err(error) => errors.push(error),
         }
@@ -110,7 +110,7 @@ async fn add_inner_volumes(client: &Client, args: &mut BackupArgs) {
     }
 }
 
-/// Backs up the cluster state to a target, and prints the ID of the snapshot.
+/// Backs up the cluster state to a target, and prints the ID of the backup.
 pub(crate) async fn backup_cluster(client: &Client, target: String) -> Result<()> {
     let (target, slot) = (Some(target), None);
     let request = RepositoryArgs { target, slot }.request(Kind::Backup, "");
@@ -123,7 +123,7 @@ fn print_snapshot(done: OperationStatus) -> Result<()> {
     out::print(&note_outcome(done))
 }
 
-/// Describes a finished backup, and returns the short ID of its snapshot.
+/// Describes a finished backup, and returns the short ID of the backup.
 fn note_outcome(done: OperationStatus) -> String {
     let outcome = done.outcome.unwrap_or_default();
     let snapshot = outcome.snapshots.first().cloned().unwrap_or_default();

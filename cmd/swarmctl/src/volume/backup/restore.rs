@@ -1,4 +1,4 @@
-//! `volume restore`: restores a volume from a snapshot.
+//! `volume restore`: restores a volume from a backup.
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -23,7 +23,7 @@ use crate::{listing, out, resolve};
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     repository: RepositoryArgs,
-    /// ID of the snapshot, or a prefix of it (default: the newest that has the volume's data)
+    /// ID of the backup, or a prefix of it (default: the newest that has the volume's data)
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     snapshot: Option<String>,
     /// Restore into a new volume of this name, and leave the volume as it is
@@ -101,7 +101,7 @@ async fn finish(client: &Client, source: &str, started: OperationStatus) -> Resu
     let (outcome, node) = (done.outcome.unwrap_or_default(), done.hostname);
     for snapshot in &outcome.snapshots {
         let (id, time) = (&snapshot.id, listing::time(snapshot.time_ns));
-        out::note(&format!("restored snapshot {id:.8} of {time} on node {node}"));
+        out::note(&format!("restored backup {id:.8} of {time} on node {node}"));
     }
     if !outcome.message.is_empty() {
         out::note_with_hints(&format!("warning: {}", outcome.message));

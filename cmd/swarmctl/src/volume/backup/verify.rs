@@ -17,7 +17,7 @@ use crate::{listing, out, resolve};
 pub(crate) struct VerifyArgs {
     #[command(flatten)]
     repository: RepositoryArgs,
-    /// ID of the snapshot, or a prefix of it (default: the one that a restore would take)
+    /// ID of the backup, or a prefix of it (default: the one that a restore would take)
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     snapshot: Option<String>,
     /// Node that holds the temporary copy (default: the node of the volume)
@@ -31,7 +31,7 @@ pub(crate) struct VerifyArgs {
     volume: Option<String>,
 }
 
-/// Makes a trial restore, and prints the ID of the snapshot.
+/// Makes a trial restore, and prints the ID of the backup.
 pub(super) async fn run(client: &Client, mut args: VerifyArgs) -> Result<()> {
     if let Some(volume) = &mut args.volume {
         *volume = names::resolve_path(client, volume).await?;
@@ -62,7 +62,7 @@ pub(super) async fn run(client: &Client, mut args: VerifyArgs) -> Result<()> {
     let snapshot = snapshots.pop().unwrap_or_default();
     let (time, size) = (listing::time(snapshot.time_ns), out::human::bytes(snapshot.bytes));
     out::note(&format!(
-        "the snapshot of {what} from {time} can be restored; {size} were verified on node {}",
+        "the backup of {what} from {time} can be restored; {size} were verified on node {}",
         done.hostname
     ));
     out::print(&format!("{:.8}", snapshot.id))

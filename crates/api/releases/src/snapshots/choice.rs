@@ -100,7 +100,7 @@ fn find_named<'a>(
     }
 
     let Some(candidate) = found.pop() else {
-        let cause = format!("stack {} has no snapshot {prefix:.32}", target.stack());
+        let cause = format!("project {} has no snapshot {prefix:.32}", target.stack());
         return Err(Refusal::new(cause, "use an ID from the list of the project's snapshots"));
     };
     if !found.is_empty() {

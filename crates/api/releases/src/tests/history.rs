@@ -26,7 +26,7 @@ fn each_rollback_goes_further_back_and_restores_the_set_of_services() {
         assert!(release.notes[0].starts_with("job shop_migrate has run"));
     }
     let refused = shop.roll_back(&ADMIN, 0).unwrap_err().to_string();
-    assert_eq!(refused, "stack shop has no successful release before release 1");
+    assert_eq!(refused, "project shop has no successful release before release 1");
     shop.roll_back(&ADMIN, 3).unwrap();
     shop.finish();
     assert_eq!([shop.image("web"), shop.image("new")], ["app:3", "app:3"]);

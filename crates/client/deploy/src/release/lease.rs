@@ -14,6 +14,7 @@ use tonic::Code;
 use wire::swarm::v1::{ReleaseLeaseRequest, ReleaseLeaseResponse};
 
 use super::local_user;
+use crate::noun::noun;
 
 /// The delay between attempts to get the lease.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -144,6 +145,7 @@ impl Turn<'_> {
         F: Future<Output = Result<ReleaseLeaseResponse>>,
     {
         let Self { stack, limit, has_ticket } = self;
+        let subject = format!("{} {stack}", noun());
         let mut wait = Wait::begin().every(RETRY_PAUSE).at_most(limit);
         // Nothing has been changed yet, so a long outage fails the command whatever its limit is.
         let mut outage = Wait::begin().every(Duration::ZERO);
@@ -158,7 +160,7 @@ impl Turn<'_> {
                 Ok(answer) if answer.granted => return Ok(()),
                 Ok(answer) if answer.is_overtaken => {
                     return Err(CliError::Failed(format!(
-                        "a later command has changed stack {stack} while this one had no contact \
+                        "a later command has changed {subject} while this one had no contact \
                          with the leader; nothing was changed\nhint: run the command again if it \
                          is still the latest"
                     )));
@@ -174,13 +176,13 @@ impl Turn<'_> {
 
             if wait.is_over() {
                 return Err(CliError::NotConverged(format!(
-                    "stack {stack} is still being deployed{holder}; nothing was changed"
+                    "{subject} is still being deployed{holder}; nothing was changed"
                 )));
             }
 
             if !is_announced {
                 is_announced = true;
-                out::note(&format!("waiting for the deploy of stack {stack}{holder}"));
+                out::note(&format!("waiting for the deploy of {subject}{holder}"));
             }
             wait.pause().await;
         }

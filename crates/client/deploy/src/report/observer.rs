@@ -250,12 +250,13 @@ impl<'a> Observer<'a> {
             "is running"
         };
 
+        let noun = crate::noun::capitalized();
         match release {
             Some(number) => format!("Release {number} of {stack} {outcome} ({took})."),
             None if statuses.iter().all(|status| status.verb == "unchanged") => {
-                format!("Stack {stack} is up to date.")
+                format!("{noun} {stack} is up to date.")
             }
-            None => format!("Stack {stack} {outcome} ({took})."),
+            None => format!("{noun} {stack} {outcome} ({took})."),
         }
     }
 

@@ -207,7 +207,7 @@ async fn list(client: &Client, volume: &str, slot: u64, target: &str) -> Result<
         kind: Kind::List.into(),
         ..<_>::default()
     };
-    let attempt = format!("list the snapshots of volume {volume}");
+    let attempt = format!("list the backups of volume {volume}");
     let started = call(&attempt, client.backups().start(request)).await?;
     let OperationStatus { target, origin, outcome, .. } =
         Box::pin(follow(client, &attempt, started, |_| {})).await?;
@@ -231,7 +231,7 @@ impl Listing {
         // is of a copy that has started without the data.
         if id.is_some() && prefix.is_empty() {
             snapshot_choice::choose(self.snapshots, "", &self.origin).map_err(|why| {
-                Refusal::new(why.cause, "select a snapshot of the outer volume with --snapshot")
+                Refusal::new(why.cause, "select a backup of the outer volume with --snapshot")
             })?;
         }
         Ok(id)

@@ -61,9 +61,9 @@ impl VolumeAction {
                 "The volume is copied to its backup target. Its containers may pause briefly.",
             ],
             Self::ListSnapshots => [
-                "List snapshots of",
+                "List backups of",
                 "backup ls",
-                "A node reads the list of snapshots from the backup target.",
+                "A node reads the list of backups from the backup target.",
             ],
             Self::Restore => {
                 let list = one_operation(client, id).await?;
@@ -93,10 +93,10 @@ impl VolumeAction {
 
         let (kind, attempt) = match self {
             Self::BackUp => (Kind::Backup, "start the backup"),
-            Self::ListSnapshots => (Kind::List, "list the snapshots"),
+            Self::ListSnapshots => (Kind::List, "list the backups"),
             // An empty ID would mean the newest snapshot, which nobody has chosen.
             Self::Restore if form.get("snapshot").is_empty() => {
-                return Err(CliError::Usage("choose a snapshot to restore".into()));
+                return Err(CliError::Usage("choose a backup to restore".into()));
             }
             Self::Restore => {
                 request.snapshot = form.get("snapshot").into();
@@ -129,7 +129,7 @@ async fn add_inner_volumes(client: &Client, request: &mut pb::StartOperationRequ
         }
         if let Some(inner) = gaps.left_out.first() {
             return Err(CliError::Failed(format!(
-                "cannot restore volume {} from this snapshot alone, because {} is in volume {}\n\
+                "cannot restore volume {} from this backup alone, because {} is in volume {}\n\
                  hint: choose another snapshot, or restore this one on the command line",
                 request.volume, inner.details.path, inner.name
             )));
@@ -158,7 +158,7 @@ fn restore_form(snapshot: &Snapshot, list: &pb::OperationStatus, id: &str) -> Re
         .iter()
         .flat_map(|outcome| &outcome.snapshots)
         .find(|backup| backup.id == id)
-        .ok_or_else(|| no_such("snapshot", id))?;
+        .ok_or_else(|| no_such("backup", id))?;
 
     let verb = format!("volume restore --snapshot {:.8}", word(id, "ID"));
     let mut form = repository_form(&verb, &list.volume, list.slot, &list.target)?;
@@ -169,7 +169,7 @@ fn restore_form(snapshot: &Snapshot, list: &pb::OperationStatus, id: &str) -> Re
     let text = if chosen.dump {
         form.hidden.push(("into", "copy".into()));
         form.fields.push(name);
-        "This snapshot is the output of a backup command, and cannot replace the volume's files. \
+        "This backup is the output of a backup command, and cannot replace the volume's files. \
          Restore it into a new volume, and load it from there."
     } else {
         let replacement = "Its tasks stop, and start again on the restored data. The present data \
@@ -183,12 +183,12 @@ fn restore_form(snapshot: &Snapshot, list: &pb::OperationStatus, id: &str) -> Re
             name,
             choice("live", "Replace the live volume", replacement),
         ]);
-        "Choose where the snapshot goes. The command below replaces the live volume, unless you \
+        "Choose where the backup goes. The command below replaces the live volume, unless you \
          add --as NAME."
     };
 
     if origin(chosen, &list.origin) == "other" {
-        let text = "This snapshot was taken of another volume that had the same name.";
+        let text = "This backup was taken of another volume that had the same name.";
         form.warnings.push(text.into());
     }
     for name in &chosen.inner_volumes {

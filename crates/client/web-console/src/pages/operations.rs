@@ -49,7 +49,7 @@ pub(crate) fn one(snapshot: &Snapshot, operation: &pb::OperationStatus) -> Page 
     let phase = operation.phase();
     let subject_cell = subject(&operation.volume, operation.slot);
     let title = if is_list {
-        format!("Snapshots of {}", subject_cell.text)
+        format!("Backups of {}", subject_cell.text)
     } else {
         format!("The {} of {}", operation.kind, subject_cell.text)
     };
@@ -82,7 +82,7 @@ pub(crate) fn one(snapshot: &Snapshot, operation: &pb::OperationStatus) -> Page 
     Page { badge: Some(badge(operation)), ..Page::new("volumes", title, parts) }
 }
 
-const SNAPSHOT_COLUMNS: [&str; 6] = ["Snapshot", "Time", "Size", "Content", "Taken", "Node"];
+const SNAPSHOT_COLUMNS: [&str; 6] = ["Backup", "Time", "Size", "Content", "Taken", "Node"];
 
 fn snapshot_cells(snapshot: &Snapshot, one: &pb::BackupSnapshot) -> [Cell; 6] {
     let taken = if one.scheduled { "on schedule" } else { "on demand" };
@@ -98,7 +98,7 @@ fn snapshot_cells(snapshot: &Snapshot, one: &pb::BackupSnapshot) -> [Cell; 6] {
 
 pub(crate) fn snapshot_facts(snapshot: &Snapshot, one: &pb::BackupSnapshot) -> Part {
     let cells = snapshot_cells(snapshot, one);
-    Part::Facts("Snapshot", SNAPSHOT_COLUMNS.into_iter().zip(cells).collect())
+    Part::Facts("Backup", SNAPSHOT_COLUMNS.into_iter().zip(cells).collect())
 }
 
 fn snapshots(
@@ -119,7 +119,7 @@ fn snapshots(
         cells
     };
     let rows = found.snapshots.iter().rev().map(row);
-    let empty = ("The target has no snapshot of this volume.", "");
+    let empty = ("The target has no backup of this volume.", "");
     let mut table = Table::new(("", "Origin,"), rows, empty);
     table.columns = [&SNAPSHOT_COLUMNS[..], &table.columns[..]].concat();
     Part::Table(table)

@@ -154,7 +154,7 @@ fn backup_status(backup: &pb::BackupHealth) -> Cell {
 
 /// Listing snapshots starts an operation, so the button posts a form. It needs no confirmation.
 fn snapshots_button(snapshot: &Snapshot, volume: &str, slot: u64, target: &str) -> Option<Cell> {
-    let button = snapshot.button("Snapshots", "volume/snapshots", (volume, volume))?;
+    let button = snapshot.button("Backups", "volume/snapshots", (volume, volume))?;
     let fields =
         vec![("id", volume.to_owned()), ("slot", slot.to_string()), ("target", target.to_owned())];
     (!volume.is_empty()).then_some(Cell { fields, ..button })
