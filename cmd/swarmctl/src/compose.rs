@@ -27,6 +27,7 @@ mod rollback;
 mod run;
 pub(crate) mod snapshots;
 mod start;
+mod status;
 mod stop;
 mod stored;
 mod streams;
@@ -69,7 +70,7 @@ struct ProjectArgs {
     /// Compose file, or "-" (may be repeated; default: compose.yaml and its override file)
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Name of the project and its stack (default: the name of the project directory)
+    /// Name of the project (default: the name of the project directory)
     #[arg(short = 'p', long, value_name = "NAME", value_parser = project_name)]
     project_name: Option<String>,
     /// Directory at which relative paths begin (default: that of the first file)
@@ -104,6 +105,8 @@ enum Command {
     Up(up::UpArgs),
     /// Remove the services, networks, secrets and configs of the project
     Down(down::DownArgs),
+    /// Show the release, services, URLs, backups and problems of the project
+    Status(status::StatusArgs),
     /// List the releases of the project, or show one
     History(history::HistoryArgs),
     /// Return the project to an earlier release
@@ -177,6 +180,7 @@ pub(crate) async fn run(
     is_remote: bool,
     args: ComposeArgs,
 ) -> Result<()> {
+    deploy::say_project();
     let ComposeArgs { mut project, dry_run, progress: _, command } = args;
     let prepared = Box::pin(previews::prepare(&connect, &mut project, &command, dry_run)).await?;
     let previews::Prepared::Run(url) = prepared else {
@@ -244,6 +248,7 @@ async fn run_command(
         Command::Down(args) => {
             Box::pin(down::run(&connect().await?, &project, &args, dry_run)).await
         }
+        Command::Status(args) => Box::pin(status::run(&connect().await?, &project, &args)).await,
         Command::History(args) => Box::pin(history::run(&connect().await?, &project, &args)).await,
         Command::Rollback(args) => {
             Box::pin(rollback::run(&connect().await?, &project, &args, dry_run)).await
