@@ -1,5 +1,9 @@
 //! Clusters of real processes on loopback: no root, no containers, the process executor.
 
+// Replaces `#[test]`, so that each test ends with a check for unexpected problems.
+#[macro_use]
+extern crate test_attribute;
+
 mod absence;
 mod acme_pause;
 mod admission;
@@ -56,9 +60,12 @@ mod members;
 mod moving;
 mod node_loss;
 mod other_roots;
+mod outages;
 mod platforms;
 mod previews;
+mod project_settings;
 mod project_sources;
+mod project_status;
 mod projects;
 mod reboots;
 mod recovery;
@@ -70,6 +77,7 @@ mod repairs;
 mod replication;
 mod reserved_names;
 mod restores;
+mod return_points;
 mod roles;
 mod rollout;
 mod roots;
@@ -89,6 +97,7 @@ mod stalls;
 mod static_addresses;
 mod stored_state;
 mod support;
+mod unexpected_problems;
 mod unlock_keys;
 mod unsupported;
 mod upgrade_snapshots;

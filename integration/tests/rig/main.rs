@@ -1,6 +1,10 @@
 //! Clusters on hosts with their own Docker Engines. The tests are skipped if the machine cannot
 //! create such hosts; see `integration/rig/hosts.sh`.
 
+// Replaces `#[test]`, so that each test ends with a check for unexpected problems.
+#[macro_use]
+extern crate test_attribute;
+
 mod absences;
 mod addresses;
 mod applications;
@@ -20,6 +24,7 @@ mod doctor;
 mod encryption;
 mod ends;
 mod engine_api;
+mod engine_differences;
 mod engines;
 mod entry;
 mod exec;
@@ -60,6 +65,7 @@ mod rollout;
 mod run_anywhere;
 mod run_options;
 mod scheduling;
+mod senders;
 mod shared_networks;
 mod single_copy;
 mod sites;

@@ -7,6 +7,7 @@ use control::ca::certificate::REFUSED_AS_EXPIRED;
 use control::hint;
 use control::network::data_path::may_send_cleartext;
 use control::service::{TaskCounts, rollback};
+use control::volume::setbacks::{WENT_BACKWARDS, is_setback};
 use leadership::member::Member;
 use types::data_path::TrafficEncryption;
 use types::replication::ReplicationState;
@@ -269,8 +270,8 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
             (volume.mirror.iter()).any(|group| group.state == ReplicationState::Unavailable.name());
         problems.extend(volume.problems.iter().map(|found| {
             let kind = format!("volume-{}", found.kind);
-            let is_critical =
-                found.kind == "missing" || (found.kind == "replication" && is_unavailable);
+            let is_critical = ["missing", WENT_BACKWARDS].contains(&found.kind.as_str())
+                || (found.kind == "replication" && is_unavailable);
             Problem {
                 hint: found.hint.clone(),
                 ..problem(&kind, is_critical, ("volume", &volume.name), &found.message)
@@ -286,9 +287,12 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
         });
     }
 
-    for health in
-        control::volume::backup::health(state, now).iter().filter(|h| !h.problem.is_empty())
-    {
+    for health in control::volume::backup::health(state, now) {
+        // A setback has been reported above, as a problem of its volume.
+        if health.problem.is_empty() || is_setback(&health) {
+            continue;
+        }
+
         let volume = Some(health.volume.as_str()).filter(|name| !name.is_empty());
         let name = format!("{}/{}", health.target, volume.unwrap_or("cluster"));
         // Omit the cause, which may quote a dump command's output. Viewers must not see that.
@@ -336,19 +340,12 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
     }
 
     for mut route in control::ingress::status::routes(state, now, |_, _| <_>::default()) {
-        if !route.problem.is_empty() {
-            // All users can read problems.
-            route.route = ingress_routes::rule::hide_keys(&route.route);
-            route.problem = ingress_rules::rule_keys::hide_in_problem(&route.problem);
-            if route.login_unconfirmed {
-                let text = format!(
-                    "route {}: {}\nhint: `swarmctl route ls` shows every login service",
-                    route.route, route.problem
-                );
-                problems.push(problem("route-login", true, ("route", &route.route), &text));
-                continue;
-            }
+        // All users can read problems.
+        route.route = ingress_routes::rule::hide_keys(&route.route);
+        route.problem = ingress_rules::rule_keys::hide_in_problem(&route.problem);
+        problems.extend(login_problem(&route));
 
+        if !route.problem.is_empty() && !route.login_unconfirmed {
             let is_expired = (1..=now.0).contains(&route.not_after_ns);
             let text = format!(
                 "route {}: {}\nhint: `swarmctl route ls` shows the certificate of every route",
@@ -358,6 +355,19 @@ fn of_ingress(state: &State, now: Timestamp) -> Vec<Problem> {
         }
     }
     problems
+}
+
+/// A route that waits for a confirmation is critical. One that is served on a guess is a warning.
+fn login_problem(route: &pb::RouteStatus) -> Option<Problem> {
+    let cause = if route.login_unconfirmed { &route.problem } else { &route.login_guess };
+    if cause.is_empty() {
+        return None;
+    }
+
+    let name = &route.route;
+    let text =
+        format!("route {name}: {cause}\nhint: `swarmctl route ls` shows every login service");
+    Some(problem("route-login", route.login_unconfirmed, ("route", name), &text))
 }
 
 #[cfg(test)]

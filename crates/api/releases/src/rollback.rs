@@ -16,7 +16,7 @@ use super::consequences::admit_restored;
 use super::snapshots::{outside, restore};
 use super::stack::{current_members, new_member};
 use super::start::{self, Caller, Recorded};
-use super::{Result, data, find, image_of, is_same, last_good};
+use super::{Result, data, find, image_of, is_same, last_good, project_settings};
 
 /// Starts a rollback. For a dry run, the caller drops the draft.
 ///
@@ -66,10 +66,11 @@ pub fn roll_back(
     }
     release.origin = Origin::Rollback(number);
     release.revision.clone_from(&target.revision);
+    release.settings = project_settings::of_rollback(&state, target);
     release.members = members(&state, target, release.is_confined)?;
     let is_waiting = |member: &Member| member.state == MemberState::Waiting;
     if target.id == newest.id && !undoes_command && !release.members.iter().any(is_waiting) {
-        return Ok(nothing(format!("the stack already runs release {number}")));
+        return Ok(nothing(format!("the project already runs release {number}")));
     }
 
     let mut restored = restore::Restored::default();
@@ -133,7 +134,7 @@ fn default_target<'a>(state: &'a State, newest: &Release) -> Result<&'a Arc<Rele
         .find(|release| release.number < below && release.state == ReleaseState::Deployed);
     target.ok_or_else(|| {
         ControlError::Precondition(format!(
-            "stack {stack} has no successful release before release {below}"
+            "project {stack} has no successful release before release {below}"
         ))
     })
 }

@@ -47,6 +47,7 @@ pub mod one_off;
 pub mod options;
 pub mod pinned_tag;
 pub mod port_scope;
+pub mod project_settings;
 pub mod quorum;
 pub mod reason;
 pub mod reboot;
@@ -109,6 +110,6 @@ pub use task_state::{Actor, TaskState};
 pub use time::Timestamp;
 pub use timers::Timers;
 pub use volumes::{
-    backup, claim, generation, host_path, image_volume, local_snapshot, operation, replication,
-    seed, snapshot_choice, writer,
+    backup, claim, data_history, generation, host_path, image_volume, local_snapshot, operation,
+    replication, seed, snapshot_choice, writer,
 };

@@ -71,6 +71,8 @@ pub struct Ready {
     pub other_addrs: Vec<String>,
     /// The managers' advertised addresses, if this node has just joined and reaches none of them.
     pub unreached_managers: Vec<String>,
+    /// A public address of this machine, if it has just created a cluster without encryption.
+    pub exposed_addr: Option<std::net::IpAddr>,
     /// The worker and manager join tokens, if this node has just created the cluster.
     pub join_tokens: Option<(String, String)>,
     /// The unlock key, if this node has just created a cluster with autolock.
@@ -105,6 +107,8 @@ pub struct Node {
     proxy_dir: std::path::PathBuf,
     departure: agent::Departure,
     is_new_cluster: bool,
+    /// Whether it creates a cluster that does not encrypt its traffic.
+    starts_cleartext: bool,
     resumed: bool,
     /// The manager's address, if this start has joined a cluster.
     joined_at: Option<String>,
@@ -569,6 +573,7 @@ impl Node {
             plane: config.plane.clone(),
             proxy_dir: ingress::dir(&worker_dir),
             is_new_cluster: matches!(config.start, Start::Init),
+            starts_cleartext: matches!(config.start, Start::Init) && !config.data_path.encrypt,
             resumed: matches!(config.start, Start::Run { .. }),
             joined_at: config.join_addr().map(str::to_owned),
             restored: startup.restored,
@@ -616,6 +621,7 @@ impl Node {
         };
 
         let identity = self.credentials.identity();
+        let has_open_networks = self.starts_cleartext && self.plane.get().is_some();
         Ok(Ready {
             cluster_id: identity.cluster_id,
             node_id: identity.node_id,
@@ -623,6 +629,7 @@ impl Node {
             advertise_addr: self.addresses.advertise.clone(),
             other_addrs: data_path::alternatives(&self.addresses),
             unreached_managers,
+            exposed_addr: if has_open_networks { data_path::public_address() } else { None },
             join_tokens: self.join_tokens(),
             unlock_key: if self.is_new_cluster { self.key_store.unlock_key() } else { None },
             restored: self.restored.clone(),
