@@ -1,5 +1,11 @@
 //! Tests of the pure rules. `releases::tests::kept_data` has those that need tasks and claims.
 
+mod downgrades;
+mod left_data;
+mod routes;
+mod traefik;
+mod writers;
+
 use test_state::mounts::{bind, from_compose, project_volume, volume};
 use types::backup::label::TARGET as BACKUP_LABEL;
 use types::claim::{COPIES_LABEL, EXCLUSIVE_LABEL, PIN_LABEL};

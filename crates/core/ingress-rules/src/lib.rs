@@ -19,6 +19,8 @@ pub mod served;
 pub mod server_urls;
 pub mod table;
 pub mod task_routes;
+#[cfg(test)]
+mod tests;
 pub mod traefik_catalog;
 pub mod traefik_specs;
 

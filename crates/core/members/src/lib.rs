@@ -17,6 +17,8 @@ mod overrides;
 mod placement;
 mod rule;
 mod set;
+#[cfg(test)]
+mod tests;
 
 pub use health::{Fault, Health, Transition};
 pub use identity::add_identity;

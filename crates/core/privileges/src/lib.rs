@@ -11,6 +11,8 @@ pub mod images;
 pub mod shared_logins;
 pub mod shared_network;
 pub mod spec;
+#[cfg(test)]
+mod tests;
 pub mod verdict;
 pub mod volumes;
 

@@ -1,5 +1,7 @@
 //! Which changes replace which tasks.
 
+mod running_tasks;
+
 use types::container::{Mount, MountKind};
 use types::members::Members;
 use types::service::{EndpointSpec, PortConfig, UpdateConfig};

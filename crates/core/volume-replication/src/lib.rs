@@ -25,6 +25,8 @@ mod placement;
 mod recovery;
 mod requests;
 mod status;
+#[cfg(test)]
+mod tests;
 mod timer;
 
 pub use creation::creation_obstacle;

@@ -1,12 +1,18 @@
 //! Builds and changes cluster states for unit tests.
 //!
-//! A test of one stage or rule uses this crate. A test that needs the leader's whole pipeline uses
-//! `test-cluster`. All functions panic on invalid input, which fails the test.
+//! A test of one stage or rule arranges a [`World`], and asks the rule about it. A test that needs
+//! the leader's whole pipeline uses `test-cluster`. All functions panic on invalid input, which
+//! fails the test.
 
 pub mod mounts;
+mod objects;
+pub mod specs;
+mod world;
 
 use cluster_state::{Action, Commit, Draft, Object, State, Step, Transaction};
 use types::{NodeId, Timestamp};
+
+pub use self::world::World;
 
 /// Returns the ID of the node with this number, which must not be 0.
 #[track_caller]

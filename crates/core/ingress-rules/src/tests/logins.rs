@@ -1,0 +1,177 @@
+//! Once the host of a login URL means a service, no other one can take its place.
+
+use cluster_state::Key;
+use types::ingress::guards::LOGIN_LABEL_PREFIX;
+use types::network::NetworkAttachmentConfig;
+use types::{NetworkId, ServiceId};
+
+use super::*;
+use crate::auth_service::bindings;
+use crate::auth_service::check::{Deploy, check_new_service};
+
+fn protected(name: &str, login_host: &str) -> ServiceSpec {
+    routed(name, &[&format!("a.test:80,forward-auth=http://{login_host}:9091/")])
+}
+
+fn on_network(spec: ServiceSpec, network: NetworkId, alias: &str) -> ServiceSpec {
+    let aliases = vec![alias.to_owned()];
+    let attachment =
+        NetworkAttachmentConfig { target: network.to_string(), aliases, ..Default::default() };
+    spec.with(|spec| spec.task.networks.push(attachment))
+}
+
+/// Stores a spec as any client can, without the deploy of a whole file.
+fn store(world: &mut World, spec: ServiceSpec) -> ServiceId {
+    let before = world.state.clone();
+    let id = world.deploy(spec);
+    world.write(|draft| bindings::follow(draft, &before, id)).unwrap();
+    id
+}
+
+fn deploy(world: &mut World, spec: ServiceSpec) -> ServiceId {
+    let id = store(world, spec);
+    world.write(|draft| bindings::bind_deployed(draft, id)).unwrap();
+    id
+}
+
+fn remove(world: &mut World, name: &str) {
+    let before = world.state.clone();
+    let id = world.service(name).id;
+    world.remove(Key::Service(id));
+    world.write(|draft| bindings::follow(draft, &before, id)).unwrap();
+}
+
+/// Returns the service that the proxies ask for the only route.
+fn asked(world: &World) -> Option<String> {
+    let entry = entry(world);
+    let id = entry.routes[0].options.auth_services.values().next()?.id.parse().unwrap();
+    Some(world.state.services().get(id).unwrap().spec.annotations.name.clone())
+}
+
+/// Returns a cluster with a shared network, on which `sso_portal` has the alias `auth`.
+fn with_portal() -> (World, NetworkId) {
+    let mut world = with_ingress();
+    let network = world.add_network("shared", |_| {});
+    store(&mut world, on_network(service("sso_portal"), network, "auth"));
+    (world, network)
+}
+
+#[test]
+fn a_service_of_the_same_file_wins_and_its_node_opens_the_port_of_the_login() {
+    let (mut world, network) = with_portal();
+    store(&mut world, service("auth"));
+    store(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
+    assert_eq!(asked(&world), None, "the rest of the file may still come");
+
+    store(&mut world, service("shop_auth"));
+    let task = world.start_task("shop_auth", 1, 2);
+
+    assert_eq!(asked(&world).as_deref(), Some("shop_auth"));
+    let table = crate::table::of_node(&world.state, node_id(2)).unwrap();
+    assert_eq!(table.tasks[&task.to_string()].ports, [9091].into());
+    assert!(crate::table::routed(&world.state).contains(&world.service("shop_auth").id));
+}
+
+#[test]
+fn a_deploy_guesses_only_an_undisputed_service_of_another_stack() {
+    let (mut world, network) = with_portal();
+    let web = on_network(protected("shop_web", "auth"), network, "web");
+
+    let mut disputed = world.clone();
+    store(&mut disputed, on_network(service("blog_login"), network, "auth"));
+    deploy(&mut disputed, web.clone());
+    assert_eq!(asked(&disputed), None);
+
+    let mut awaited = world.clone();
+    awaited.add_release("shop", &[web.clone(), on_network(service("shop_sso"), network, "auth")]);
+    deploy(&mut awaited, web.clone());
+    assert_eq!(asked(&awaited), None);
+
+    let mut unconnected = world.clone();
+    deploy(&mut unconnected, protected("shop_web", "auth"));
+    assert_eq!(asked(&unconnected), None);
+
+    deploy(&mut world, web);
+    assert_eq!(asked(&world).as_deref(), Some("sso_portal"));
+}
+
+#[test]
+fn a_binding_outlasts_both_services_and_only_a_label_changes_it() {
+    let (mut world, network) = with_portal();
+    let web = on_network(protected("shop_web", "auth"), network, "web");
+    deploy(&mut world, web.clone());
+
+    remove(&mut world, "sso_portal");
+    store(&mut world, on_network(service("blog_login"), network, "auth"));
+    assert_eq!(asked(&world), None);
+
+    remove(&mut world, "shop_web");
+    deploy(&mut world, web.clone());
+    assert_eq!(asked(&world), None);
+
+    store(&mut world, service("sso_portal"));
+    assert_eq!(asked(&world).as_deref(), Some("sso_portal"));
+
+    deploy(&mut world, web.with_label(&format!("{LOGIN_LABEL_PREFIX}auth"), "blog_login"));
+    assert_eq!(asked(&world).as_deref(), Some("blog_login"));
+}
+
+#[test]
+fn the_alias_of_a_deployer_never_gets_the_logins_of_an_admins_route() {
+    let (mut world, network) = with_portal();
+    let portal = world.service("sso_portal").id;
+    world.edit_stack("sso", |stack| stack.owned.services.extend([portal]));
+
+    deploy(&mut world, on_network(protected("web", "auth"), network, "web"));
+    assert_eq!(asked(&world), None);
+
+    deploy(&mut world, protected("web", "sso_portal"));
+    assert_eq!(asked(&world).as_deref(), Some("sso_portal"));
+}
+
+#[test]
+fn a_deployers_route_asks_an_admins_service_only_while_it_is_granted() {
+    let (mut world, _) = with_portal();
+    world.edit_stack("shop", |stack| stack.logins.extend(["sso_portal".to_owned()]));
+    let web = deploy(&mut world, protected("shop_web", "sso_portal"));
+    world.edit_stack("shop", |stack| stack.owned.services.extend([web]));
+    assert_eq!(asked(&world).as_deref(), Some("sso_portal"));
+
+    world.edit_stack("shop", |stack| stack.logins.clear());
+
+    assert_eq!(asked(&world), None);
+}
+
+#[test]
+fn a_network_in_the_host_counts_only_if_the_service_is_on_it() {
+    let (mut world, network) = with_portal();
+
+    deploy(&mut world, protected("web", "auth.shared"));
+    assert_eq!(asked(&world), None);
+
+    remove(&mut world, "web");
+    deploy(&mut world, on_network(protected("site", "auth.shared"), network, "site"));
+    assert_eq!(asked(&world).as_deref(), Some("sso_portal"));
+    assert_eq!(entry(&world).routes[0].options.middlewares[0].1, "http://auth--shared:9091/");
+}
+
+#[test]
+fn a_namesake_of_the_bound_service_cannot_join_the_stack() {
+    let (mut world, network) = with_portal();
+    deploy(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
+    world.start_task("shop_web", 1, 2);
+    let refusals = |name: &str| {
+        let mut after = world.clone();
+        store(&mut after, service(name));
+        let of_deploy =
+            Deploy::new(&world.state, &after.state).refusals(&after.service("shop_web"));
+        (
+            of_deploy.len(),
+            check_new_service(&world.state, &after.state, &after.service(name)).is_err(),
+        )
+    };
+
+    assert_eq!(refusals("shop_auth"), (1, true));
+    assert_eq!(refusals("shop_db"), (0, false));
+    assert_eq!(refusals("blog_auth"), (0, false));
+}

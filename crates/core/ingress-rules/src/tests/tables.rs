@@ -1,0 +1,212 @@
+//! No request reaches a task without the protection that the task was deployed with.
+
+use cluster_state::Key;
+use ingress_routes::Target;
+use types::ingress::Maintenance;
+use types::{Service, TaskId, TaskState};
+
+use super::*;
+use crate::{route_files, server_urls, table, task_routes};
+
+const LAN: &str = "allow=10.0.0.0/8";
+
+/// Stores a spec, with the routes that its tasks have had so far.
+fn deploy(world: &mut World, spec: ServiceSpec) {
+    let before = world.state.clone();
+    let id = world.deploy(spec);
+
+    let mut service = Service::clone(world.state.services().get(id).unwrap());
+    task_routes::remember(&before, &mut service);
+    world.update(service);
+}
+
+/// Returns a cluster with one task of `web`, which has these routes.
+fn running(routes: &[&str]) -> (World, TaskId) {
+    let mut world = with_ingress();
+    deploy(&mut world, routed("web", routes));
+    let task = world.start_task("web", 1, 2);
+    (world, task)
+}
+
+fn upgrade(world: &mut World, routes: &[&str]) {
+    deploy(world, routed("web", routes).with_image("app:2"));
+}
+
+/// Describes each served route by its address, its kinds of middleware and its number of tasks.
+fn served(world: &World) -> Vec<String> {
+    let describe = |route: &ingress_routes::Route| {
+        let kinds: Vec<_> = route.options.middlewares.iter().map(|(key, _)| key.as_str()).collect();
+        let Target::Tasks { backends, .. } = &route.target else { panic!("it has no tasks") };
+        format!("{}{} [{}] {}", route.host, route.path, kinds.join(" "), backends.len())
+    };
+    let mut routes: Vec<_> = entry(world).routes.iter().map(describe).collect();
+    routes.sort();
+    routes
+}
+
+#[test]
+fn only_entry_nodes_get_routes_and_keys_and_each_node_opens_only_its_own_tasks() {
+    let (mut world, task) = running(&["a.test:8000,certificate=tls", "b.test:8000"]);
+    world.add_secret("tls", "private key");
+    let [first, second] = [1, 2].map(|node| table::of_node(&world.state, node_id(node)).unwrap());
+
+    assert_eq!(Vec::from_iter(entry(&world).certificates.keys()), ["a.test"]);
+    assert_eq!(served(&world), ["a.test [] 1", "b.test [] 1"]);
+    assert!(first.tasks.is_empty() && second.entry.is_none());
+    assert_eq!(second.tasks[&task.to_string()].ports, [8000].into());
+    assert_eq!(second.peers.values().filter(|peer| peer.is_entry).count(), 1);
+
+    world.edit_ingress(|ingress| ingress.is_enabled = false);
+    assert!(table::of_node(&world.state, node_id(1)).is_none());
+}
+
+#[test]
+fn a_dropped_protection_stays_for_as_long_as_a_task_that_had_it_serves() {
+    let (mut world, old) = running(&[&format!("a.test:80,{LAN}")]);
+
+    upgrade(&mut world, &["a.test:80"]);
+    world.start_task("web", 2, 2);
+    assert_eq!(served(&world), ["a.test [allow] 2"]);
+
+    world.end_task(old, TaskState::Shutdown);
+    assert_eq!(served(&world), ["a.test [] 1"]);
+}
+
+#[test]
+fn a_change_of_routes_alone_takes_effect_at_once() {
+    let (mut world, _) = running(&[&format!("a.test:80,{LAN}")]);
+
+    deploy(&mut world, routed("web", &["a.test:80"]));
+
+    assert_eq!(served(&world), ["a.test [] 1"]);
+}
+
+#[test]
+fn a_protection_that_was_added_later_outlasts_two_updates() {
+    let (mut world, _) = running(&["a.test:80"]);
+    deploy(&mut world, routed("web", &[&format!("a.test:80,{LAN}")]));
+
+    upgrade(&mut world, &["a.test:80"]);
+    deploy(&mut world, routed("web", &["a.test:80"]).with_image("app:3"));
+
+    assert_eq!(served(&world), ["a.test [allow] 1"]);
+}
+
+#[test]
+fn a_dropped_route_is_restored_and_a_renamed_host_omits_the_old_task() {
+    let (mut world, _) = running(&["a.test:80", &format!("a.test/admin:80,{LAN}")]);
+    let mut renamed = world.clone();
+
+    upgrade(&mut world, &["a.test:80,forward-auth=http://sso.example.com/"]);
+    let restored = "a.test/admin [forward-auth allow] 1";
+    assert_eq!(served(&world), ["a.test [forward-auth] 1", restored]);
+
+    upgrade(&mut renamed, &["b.test:80"]);
+    assert_eq!(served(&renamed), ["b.test [] 0"]);
+}
+
+#[test]
+fn a_network_that_was_removed_from_a_list_stays_out_during_the_update() {
+    let (mut world, _) =
+        running(&[&format!("a.test:80,{LAN},forward-auth=http://sso.example.com/")]);
+
+    upgrade(&mut world, &["a.test:80,allow=10.1.0.0/16"]);
+
+    assert_eq!(served(&world), ["a.test [allow forward-auth] 1"]);
+    assert_eq!(entry(&world).routes[0].options.middlewares[0].1, "10.1.0.0/16");
+}
+
+#[test]
+fn routes_that_share_an_address_pass_one_protection_and_a_task_with_another_gets_nothing() {
+    let (mut world, _) = running(&[&format!("a.test:80,weight=5,{LAN}")]);
+    for (name, route) in [("open", "weight=9"), ("other", "weight=1,allow=192.0.2.0/24")] {
+        deploy(&mut world, routed(name, &[&format!("a.test:80,{route}")]));
+        world.start_task(name, 1, 2);
+    }
+
+    assert_eq!(served(&world), ["a.test [allow] 0", "a.test [allow] 1", "a.test [allow] 1"]);
+}
+
+#[test]
+fn an_outdated_task_keeps_its_port() {
+    let (mut world, old) = running(&["a.test:80"]);
+
+    upgrade(&mut world, &["a.test:8000"]);
+    let new = world.start_task("web", 2, 2);
+
+    let Target::Tasks { backends, .. } = &entry(&world).routes[0].target else { panic!() };
+    let own_port = |task: TaskId| {
+        let backend = backends.iter().find(|backend| backend.task == task.to_string()).unwrap();
+        backend.upstream.map(|upstream| upstream.port)
+    };
+    assert_eq!([own_port(old), own_port(new)], [Some(80), None]);
+}
+
+#[test]
+fn a_route_whose_users_are_gone_refuses_everybody() {
+    let (mut world, _) = running(&["a.test:80,basic-auth.secret=users,error-page=sorry"]);
+    let spec = world.service("web").spec.clone();
+    let check = |world: &World| {
+        route_files::check(&world.state, &spec, spec.options.routes.values().next().unwrap())
+    };
+    assert_refused(check(&world), "config \"sorry\" does not exist");
+
+    let secret = world.add_secret("users", "ann:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=");
+    world.add_config("sorry", "<p>Sorry");
+    assert_eq!(check(&world), Ok(()));
+    assert_eq!(served(&world), ["a.test [basic-auth] 1"]);
+    assert_eq!(Vec::from_iter(entry(&world).error_pages.values()), ["<p>Sorry"]);
+
+    world.remove(Key::Secret(secret));
+    assert_refused(check(&world), "secret \"users\" does not exist");
+    assert_eq!(served(&world), ["a.test [deny] 1"]);
+}
+
+#[test]
+fn a_stack_in_maintenance_shows_a_notice_or_leaves_its_share_to_another() {
+    let mut world = with_ingress();
+    deploy(&mut world, routed("shop_web", &["a.test:80", "shared.test:80,weight=1"]));
+    deploy(&mut world, routed("blog_web", &["shared.test:80,weight=1"]));
+    let begin = |world: &mut World, allowed: Vec<String>| {
+        let notice = Maintenance { message: "Back soon".to_owned(), allowed };
+        world.edit_ingress(|ingress| ingress.maintenance.extend([("shop".to_owned(), notice)]));
+    };
+
+    begin(&mut world, Vec::new());
+    assert_eq!(served(&world), ["a.test [maintenance] 0", "shared.test [] 0"]);
+    assert!(entry(&world).reserved_routes.is_empty());
+
+    begin(&mut world, vec!["10.0.0.0/8".to_owned()]);
+    assert_eq!(served(&world)[0], "a.test [maintenance maintenance.allow] 0");
+    assert_eq!(entry(&world).reserved_routes.len(), 1);
+}
+
+#[test]
+fn requests_wait_for_a_service_without_replicas_only_during_a_release_of_its_stack() {
+    let mut world = with_ingress();
+    let is_stopped = |world: &World| entry(world).routes[0].owner.is_stopped;
+    deploy(&mut world, routed("shop_web", &["a.test:80"]));
+    assert!(!is_stopped(&world));
+
+    deploy(&mut world, routed("shop_web", &["a.test:80"]).with_replicas(0));
+    world.add_release("blog", &[]);
+    assert!(is_stopped(&world));
+
+    world.add_release("shop", &[]);
+    assert!(!is_stopped(&world));
+}
+
+#[test]
+fn a_url_leads_neither_to_a_port_of_the_cluster_nor_to_a_link_local_address() {
+    let world = with_ingress();
+    let check = |url: &str| {
+        server_urls::check(&world.state, &format!("host=a.test,url={url}").parse().unwrap())
+    };
+
+    assert!(check("http://192.0.2.1:8080").is_ok());
+    assert!(check("http://192.0.2.9:2377").is_ok());
+    for port in [80, 2375, 2377, 2378] {
+        assert_refused(check(&format!("http://192.0.2.1:{port}")), "a port of the cluster");
+    }
+    assert_refused(check("http://169.254.1.1:8080"), "link-local");
+}

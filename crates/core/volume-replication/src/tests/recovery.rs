@@ -1,0 +1,112 @@
+//! A restored cluster state may name the wrong primary, or lack a group.
+
+use super::*;
+use crate::{creation_obstacle, remove_volume};
+
+/// Returns the cluster state of an earlier moment, as a restore brings it back.
+fn restore(backup: &World, now: &World) -> World {
+    let mut world = World { now: now.now, ..backup.clone() };
+    let cluster = world.state.cluster().unwrap().clone();
+    world.edit(&cluster, |cluster| cluster.recoveries += 1);
+    settle(&mut world);
+    world
+}
+
+/// Lets a node tell the restored cluster what it has reported to the original one.
+fn reconnect(restored: &mut World, original: &World, node: u128) {
+    let last = original.state.inventories().get(node_id(node)).unwrap().replication.clone();
+    send_report(restored, node, |report| *report = last);
+    settle(restored);
+}
+
+fn fail_over(world: &mut World) {
+    report_copy(world, 2, lose_peer);
+    set_node(world, 1, NodeState::Down);
+    follow_orders(world);
+    assert_eq!(roles(world), ["n2", "n1"]);
+}
+
+#[test]
+fn the_old_primary_gets_no_order_until_the_standby_has_told_of_a_later_failover() {
+    let (backup, _) = paired();
+    let mut original = backup.clone();
+    fail_over(&mut original);
+    let mut world = restore(&backup, &original);
+
+    reconnect(&mut world, &original, 1);
+    assert!(orders(&world.state, node_id(1)).is_empty());
+    assert_has(&problem(&world), "have not confirmed which copy is current");
+    assert!(remove_volume(&world.state, "data", world.now).is_err());
+
+    reconnect(&mut world, &original, 2);
+    let order = &orders(&world.state, node_id(1))[0];
+    assert_eq!(order.spec.primary, node_id(2));
+    assert!(order.spec.term > group(&original).spec.term);
+    assert_eq!(world.claim("data").node, node_id(2));
+}
+
+#[test]
+fn a_primary_that_was_alone_waits_only_for_a_standby_that_is_up() {
+    let (mut original, _) = paired();
+    fail_over(&mut original);
+    let mut world = restore(&original, &original);
+    let mut standby_is_up = world.clone();
+
+    reconnect(&mut world, &original, 2);
+    assert_eq!(orders(&world.state, node_id(2)).len(), 1);
+
+    // An operator may have promoted it by force.
+    set_node(&mut standby_is_up, 1, NodeState::Ready);
+    reconnect(&mut standby_is_up, &original, 2);
+    assert!(orders(&standby_is_up.state, node_id(2)).is_empty());
+}
+
+#[test]
+fn a_group_that_the_backup_lacks_is_adopted_instead_of_created_empty() {
+    let (original, _) = paired();
+    let mut world = restore(&three_nodes(), &original);
+    world.deploy(database("1G"));
+    world.add_task("db", 1, None, TaskState::Pending);
+
+    reconnect(&mut world, &original, 3);
+    assert!(world.state.replication_groups().is_empty());
+    assert_has(
+        &creation_obstacle(&world.state, "data").unwrap().cause,
+        "has not reported its copies",
+    );
+
+    reconnect(&mut world, &original, 2);
+    reconnect(&mut world, &original, 1);
+    assert_eq!(world.state.replication_groups().len(), 1);
+    assert_eq!(
+        (group(&world).id, state(&world)),
+        (group(&original).id, ReplicationState::Replicated)
+    );
+}
+
+#[test]
+fn a_nodes_report_cannot_take_a_volume_that_another_node_has() {
+    let (original, _) = paired();
+    let mut backup = three_nodes();
+    backup.add_claim("data", 1, 3);
+    let mut world = restore(&backup, &original);
+
+    for node in 1..=3 {
+        reconnect(&mut world, &original, node);
+    }
+
+    assert!(world.state.replication_groups().is_empty());
+    assert_eq!(world.claim("data").node, node_id(3));
+}
+
+#[test]
+fn a_group_is_forgotten_only_once_both_nodes_report_no_copy() {
+    let (backup, _) = paired();
+    let mut world = restore(&backup, &backup);
+
+    reconnect(&mut world, &three_nodes(), 1);
+    assert_eq!(world.state.replication_groups().len(), 1);
+
+    reconnect(&mut world, &three_nodes(), 2);
+    assert!(world.state.replication_groups().is_empty());
+}

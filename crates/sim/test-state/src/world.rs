@@ -1,0 +1,197 @@
+//! A cluster state with a clock, and its nodes, services and tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{Action, Draft, Key, Object, State, Step};
+use test_cluster::{cluster_object, ready_node};
+use types::claim::VolumePolicy;
+use types::entropy::SeededEntropy;
+use types::node::NodeDescription;
+use types::{
+    Cluster, ClusterId, Node, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState,
+    Timestamp,
+};
+
+use crate::node_id;
+
+/// A cluster in which nothing happens unless the test does it: no stage runs, and no agent reports.
+///
+/// Each change is a transaction of its own, a millisecond after the previous one.
+#[derive(Debug, Clone)]
+pub struct World {
+    /// The committed cluster state.
+    pub state: State,
+    /// The time of the next transaction.
+    pub now: Timestamp,
+    /// The source of IDs.
+    pub entropy: SeededEntropy,
+}
+
+impl World {
+    /// Creates a cluster at the newest feature level, with the nodes `n1`, `n2` and so on.
+    pub fn with_nodes(count: u128) -> Self {
+        Self::at_level(types::level::NEWEST, count)
+    }
+
+    /// Like [`Self::with_nodes`], at another feature level.
+    pub fn at_level(feature_level: u32, nodes: u128) -> Self {
+        let mut world = Self {
+            state: State::default(),
+            now: Timestamp::from_secs(1_800_000_000),
+            entropy: SeededEntropy::new(1),
+        };
+        let mut cluster = Cluster { feature_level, ..cluster_object(ClusterId::MIN) };
+        if feature_level >= types::level::VOLUME_CLAIMS {
+            cluster.volume_policy = VolumePolicy::Pin;
+        }
+        world.create(cluster);
+
+        for number in 1..=nodes {
+            let facts = NodeDescription { hostname: format!("n{number}"), ..Default::default() };
+            world.create(ready_node(node_id(number), facts));
+        }
+        world
+    }
+
+    /// Advances the clock.
+    pub fn wait(&mut self, time: Duration) {
+        self.now = self.now.plus(time);
+    }
+
+    /// Commits what `edit` drafts, unless it fails.
+    ///
+    /// # Errors
+    /// Returns the error of `edit`.
+    pub fn write<T, E>(&mut self, edit: impl FnOnce(&mut Draft) -> Result<T, E>) -> Result<T, E> {
+        let mut draft = Draft::new(&self.state, self.now);
+        let result = edit(&mut draft)?;
+
+        let (_, _, state) = draft.finish();
+        self.state = state;
+        self.wait(Duration::from_millis(1));
+        Ok(result)
+    }
+
+    /// Commits a step.
+    #[track_caller]
+    pub fn apply(&mut self, step: Step) {
+        self.write(|draft| draft.add(step)).expect("the step applies");
+    }
+
+    /// Creates an object.
+    #[track_caller]
+    pub fn create(&mut self, object: impl Into<Object>) {
+        self.apply(Step::unguarded(Action::Create(object.into())));
+    }
+
+    /// Replaces an object.
+    #[track_caller]
+    pub fn update(&mut self, object: impl Into<Object>) {
+        self.apply(Step::unguarded(Action::Update(object.into())));
+    }
+
+    /// Removes an object.
+    #[track_caller]
+    pub fn remove(&mut self, key: Key) {
+        self.apply(Step::unguarded(Action::Remove(key)));
+    }
+
+    /// Stores an edited copy of an object.
+    #[track_caller]
+    pub fn edit<T: Clone + Into<Object>>(&mut self, object: &Arc<T>, edit: impl FnOnce(&mut T)) {
+        let mut object = T::clone(object);
+        edit(&mut object);
+        self.update(object);
+    }
+
+    /// Returns the node with this number.
+    #[track_caller]
+    pub fn node(&self, number: u128) -> Arc<Node> {
+        self.state.nodes().get(node_id(number)).expect("the node exists").clone()
+    }
+
+    /// Edits the node with this number.
+    #[track_caller]
+    pub fn edit_node(&mut self, number: u128, edit: impl FnOnce(&mut Node)) {
+        self.edit(&self.node(number), edit);
+    }
+
+    /// Returns the service with this name.
+    #[track_caller]
+    pub fn service(&self, name: &str) -> Arc<Service> {
+        self.state.services().by_name(name).next().expect("the service exists").clone()
+    }
+
+    /// Stores a spec without any check: as a new service, or as the next version of its namesake.
+    #[track_caller]
+    pub fn deploy(&mut self, spec: ServiceSpec) -> ServiceId {
+        let Some(old) = self.state.services().by_name(&spec.annotations.name).next().cloned()
+        else {
+            let id = ServiceId::random(&mut self.entropy);
+            self.create(Service::new(id, spec));
+            return id;
+        };
+
+        self.edit(&old, |service| {
+            service.previous_spec = Some(std::mem::replace(&mut service.spec, Arc::new(spec)));
+            service.previous_spec_version = Some(service.spec_version);
+            service.spec_version += 1;
+        });
+        old.id
+    }
+
+    /// Returns a task as it is now.
+    #[track_caller]
+    pub fn task(&self, id: TaskId) -> Arc<Task> {
+        self.state.tasks().get(id).expect("the task exists").clone()
+    }
+
+    /// Edits a task. Unlike a real one, it may move to any state.
+    #[track_caller]
+    pub fn edit_task(&mut self, id: TaskId, edit: impl FnOnce(&mut Task)) {
+        self.edit(&self.task(id), edit);
+    }
+
+    /// Creates a task that has just begun to run the current spec of a service.
+    #[track_caller]
+    pub fn start_task(&mut self, service: &str, slot: u64, node: u128) -> TaskId {
+        self.add_task(service, slot, Some(node_id(node)), TaskState::Running)
+    }
+
+    /// Creates a task that is meant to run the current spec of a service.
+    #[track_caller]
+    pub fn add_task(
+        &mut self,
+        service: &str,
+        slot: u64,
+        node_id: Option<NodeId>,
+        state: TaskState,
+    ) -> TaskId {
+        let service = self.service(service);
+        let id = TaskId::random(&mut self.entropy);
+        let mut task = Task {
+            service_id: Some(service.id),
+            spec_version: Some(service.spec_version),
+            slot,
+            node_id,
+            desired_state: TaskState::Running,
+            ..Task::new(id, service.spec.clone())
+        };
+        task.status.state = state;
+        task.status.timestamp = self.now;
+        task.status.applied_at = self.now;
+
+        self.create(task);
+        id
+    }
+
+    /// Lets a task end in this state, and gives it up.
+    #[track_caller]
+    pub fn end_task(&mut self, id: TaskId, state: TaskState) {
+        self.edit_task(id, |task| {
+            task.desired_state = TaskState::Shutdown;
+            task.status.state = state;
+        });
+    }
+}
