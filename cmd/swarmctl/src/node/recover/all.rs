@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use manager_client::list;
 use manager_client::recovery::abandon;
-use tokio::time::{Instant, sleep};
 use wire::api::node_status::State;
 
-use super::{Choices, Planned, carry_out, confirm, show};
+use super::{Choices, Planned, carry_out, check_selections, confirm, show};
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out;
 use crate::out::inspect::combine_errors;
 use crate::volume::backup::volumes::warn_of_unknown;
+use crate::wait::Wait;
 
 /// How long a node that has only just started may take to report that it can hold volumes.
 const REPORT_TIME: Duration = Duration::from_secs(10);
@@ -31,16 +31,16 @@ pub(crate) async fn run(client: &Client, choices: &Choices) -> Result<()> {
         ));
     };
 
-    let deadline = Instant::now() + REPORT_TIME;
+    let mut wait = Wait::begin().every(POLL_PERIOD).at_most(REPORT_TIME);
     for planned in &mut lost {
-        Box::pin(planned.search_targets(client)).await?;
-        while planned.has_problems() && Instant::now() < deadline {
-            sleep(POLL_PERIOD).await;
+        Box::pin(planned.search_targets(client, choices)).await?;
+        while planned.has_problems() && wait.try_again().await {
             planned.ask_again(client).await?;
         }
         out::note(&format!("lost node {}:", planned.plan.hostname));
         show::plan(&planned.plan, choices.allow_empty)?;
     }
+    check_selections(choices, &lost)?;
     Box::pin(warn_of_unknown(client, &targets)).await;
 
     if !choices.yes {
