@@ -45,6 +45,8 @@ pub enum Engine {
     Docker28,
     /// Docker 28 with the containerd image store.
     Docker28Containerd,
+    /// The same, with Docker 29's oldest API and limit of open files, and without buildx.
+    LikeDocker29,
 }
 
 impl Engine {
@@ -54,6 +56,7 @@ impl Engine {
             Self::System => "system",
             Self::Docker28 => "28",
             Self::Docker28Containerd => "28-containerd",
+            Self::LikeDocker29 => "like-29",
         }
     }
 }
@@ -142,6 +145,40 @@ impl Rig {
         }
         run(script, &["up", &hosts.to_string()]).context("bring the hosts up")?;
         Ok(rig)
+    }
+
+    /// Moves a host behind the 1:1 NAT of a site from 80 to 88. [`Rig::address`] stays its public
+    /// address, and its interface gets `198.18.SITE.HOST`.
+    ///
+    /// # Errors
+    /// If the script fails.
+    pub fn move_to_cloud(&self, host: usize, site: u8) -> anyhow::Result<()> {
+        self.hosts(&["cloud", &host.to_string(), &site.to_string()]).map(drop)
+    }
+
+    /// Moves a host behind the router of a site from 80 to 88, which masquerades and forwards no
+    /// port. The host gets the private `address`, which another site may use too.
+    ///
+    /// # Errors
+    /// If the script fails.
+    pub fn move_home(&self, host: usize, site: u8, address: &str) -> anyhow::Result<()> {
+        self.hosts(&["home", &host.to_string(), &site.to_string(), address]).map(drop)
+    }
+
+    /// Makes the router of a site drop larger packets without an ICMP error.
+    ///
+    /// # Errors
+    /// If the script fails.
+    pub fn narrow_path(&self, site: u8, mtu: u16) -> anyhow::Result<()> {
+        self.hosts(&["narrow", &site.to_string(), &mtu.to_string()]).map(drop)
+    }
+
+    /// Gives a host a second interface with the address `198.18.89.HOST`, as a VPN does.
+    ///
+    /// # Errors
+    /// If the script fails.
+    pub fn add_private_interface(&self, host: usize, name: &str) -> anyhow::Result<()> {
+        self.hosts(&["private", &host.to_string(), name]).map(drop)
     }
 
     /// Returns the address of a host.
@@ -266,9 +303,14 @@ impl Rig {
     /// # Errors
     /// If the command cannot be started. A nonzero exit code is not an error.
     pub fn docker(&self, host: usize, args: &[&str]) -> anyhow::Result<Output> {
-        let address = format!("unix://{}", self.engine(host)?.0.display());
-        let line: Vec<_> = ["-H", &address].into_iter().chain(args.iter().copied()).collect();
-        ctl::run(Path::new("docker"), &line)
+        let engine = self.engine(host)?;
+        let address = format!("unix://{}", engine.0.display());
+        let version = engine.version_variable();
+
+        let mut line = Vec::from_iter(version.as_deref());
+        line.extend(["docker", "-H", &address]);
+        line.extend(args);
+        ctl::run(Path::new("env"), &line)
     }
 
     /// Runs a command on the client host, which is outside the cluster at [`Rig::client_address`],

@@ -20,6 +20,8 @@ mod lease;
 mod monitor;
 mod notes;
 mod order;
+mod project_settings;
+mod reachability;
 pub mod retention;
 mod rollback;
 mod routes;
@@ -46,6 +48,7 @@ pub use self::compare::compare;
 pub use self::keeper::{ReleaseKeeper, stages};
 pub use self::lease::{LEASE_TIME, Leases};
 pub use self::monitor::CRASH_LOOP;
+pub use self::project_settings::checksum as settings_checksum;
 pub use self::rollback::roll_back;
 pub use self::start::{Caller, start};
 pub use self::summary::{get, list};
@@ -66,9 +69,9 @@ fn find<'a>(state: &'a State, stack: &str, number: u64) -> Result<&'a Arc<Releas
     }
     let kept: Vec<_> = all.iter().rev().map(|r| r.number.to_string()).collect();
     Err(ControlError::Precondition(match &kept[..] {
-        [] => format!("stack {stack} has no releases"),
+        [] => format!("project {stack} has no releases"),
         kept => format!(
-            "stack {stack} has no release {number}; the kept releases are {}",
+            "project {stack} has no release {number}; the kept releases are {}",
             kept.join(", ")
         ),
     }))

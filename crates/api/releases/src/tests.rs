@@ -9,6 +9,8 @@ mod history;
 mod kept_data;
 mod peers;
 mod problems;
+mod project_settings;
+mod reachability;
 mod retention;
 mod snapshots;
 mod split_settings;

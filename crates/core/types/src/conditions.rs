@@ -3,6 +3,8 @@
 //! [`EngineLabel`] declares the labels, and [`NodeConditions`] reads them. They stay in one map
 //! with the operator's own labels, because constraints and filters match both by their keys.
 
+use std::net::IpAddr;
+
 use crate::node::{EngineDescription, Node};
 use crate::{Labels, NodeId, Subnet};
 
@@ -15,8 +17,16 @@ pub const IMAGES_BYTES_MAX: usize = 2 << 10;
 /// The maximum number of routes that a node reports. Every manager stores them for every node.
 pub const ROUTES_MAX: usize = 32;
 
-/// The maximum number of silent peers that a node reports.
+/// The maximum number of advertised addresses that a node reports. A host name may have several.
+pub const ADVERTISED_MAX: usize = 4;
+
+/// The maximum number of silent peers, and of unreached proxies, that a node reports.
 pub const SILENT_PEERS_MAX: usize = 64;
+
+/// What to do about [`EngineLabel::IgnoresMemoryLimits`].
+pub const ENABLE_MEMORY_LIMITS: &str = "add cgroup_enable=memory to the kernel's command line (on \
+                                        Raspberry Pi OS, in /boot/firmware/cmdline.txt), and \
+                                        reboot";
 
 /// An engine label that swarmd sets. Stock engines set none.
 ///
@@ -37,10 +47,18 @@ pub enum EngineLabel {
     SealedSubnet,
     /// The MTU of the link that carries the traffic of the node's tasks.
     LinkMtu,
+    /// The IP addresses of the node's `--advertise-addr`, separated by spaces.
+    AdvertisedAddresses,
+    /// The IDs of the nodes whose proxies this entry node cannot reach, separated by spaces.
+    UnreachedProxies,
     /// Present on nodes that answer probes of the UDP port between nodes.
     AnswersProbes,
     /// The IDs of the nodes that do not answer this node's probes, separated by spaces.
     SilentPeers,
+    /// Present on nodes that can drop the VXLAN packets of machines outside the cluster.
+    FiltersSenders,
+    /// Present if the engine ignores the memory limits of containers.
+    IgnoresMemoryLimits,
     /// The node's current network problem and how to fix it.
     NetworkProblem,
     /// Why the node's executor is unavailable. Such a node reports to the leader without opening a
@@ -86,8 +104,12 @@ impl EngineLabel {
             Self::GatewaySubnet => "swarm.gateway-subnet",
             Self::SealedSubnet => "swarm.sealed-subnet",
             Self::LinkMtu => "swarm.link-mtu",
+            Self::AdvertisedAddresses => "swarm.advertised-addresses",
+            Self::UnreachedProxies => "swarm.unreached-proxies",
             Self::AnswersProbes => "swarm.network-probes",
             Self::SilentPeers => "swarm.silent-peers",
+            Self::FiltersSenders => "swarm.sender-filter",
+            Self::IgnoresMemoryLimits => "swarm.no-memory-limits",
             Self::NetworkProblem => "swarm.network-trouble",
             Self::ExecutorProblem => "swarm.executor-trouble",
             Self::FullEngineDisks => "swarm.full-disk.engine",
@@ -145,6 +167,18 @@ impl<'a> NodeConditions<'a> {
         self.get(EngineLabel::LinkMtu)?.parse().ok()
     }
 
+    /// See [`EngineLabel::AdvertisedAddresses`]. Nodes before 0.7.0 report none.
+    pub fn advertised_addresses(self) -> impl Iterator<Item = IpAddr> {
+        let addresses = self.get(EngineLabel::AdvertisedAddresses).unwrap_or_default();
+        addresses.split_whitespace().take(ADVERTISED_MAX).filter_map(|text| text.parse().ok())
+    }
+
+    /// See [`EngineLabel::UnreachedProxies`]. Nodes before 0.7.0 report none.
+    pub fn unreached_proxies(self) -> impl Iterator<Item = NodeId> {
+        let nodes = self.get(EngineLabel::UnreachedProxies).unwrap_or_default();
+        nodes.split_whitespace().take(SILENT_PEERS_MAX).filter_map(|id| id.parse().ok())
+    }
+
     /// See [`EngineLabel::AnswersProbes`].
     pub fn answers_probes(self) -> bool {
         self.get(EngineLabel::AnswersProbes).is_some()
@@ -154,6 +188,16 @@ impl<'a> NodeConditions<'a> {
     pub fn silent_peers(self) -> impl Iterator<Item = NodeId> {
         let peers = self.get(EngineLabel::SilentPeers).unwrap_or_default();
         peers.split_whitespace().take(SILENT_PEERS_MAX).filter_map(|id| id.parse().ok())
+    }
+
+    /// See [`EngineLabel::FiltersSenders`]. Nodes before 0.7.0 cannot.
+    pub fn filters_senders(self) -> bool {
+        self.get(EngineLabel::FiltersSenders).is_some()
+    }
+
+    /// See [`EngineLabel::IgnoresMemoryLimits`]. Nodes before 0.7.0 do not report it.
+    pub fn ignores_memory_limits(self) -> bool {
+        self.get(EngineLabel::IgnoresMemoryLimits).is_some()
     }
 
     /// See [`EngineLabel::NetworkProblem`].

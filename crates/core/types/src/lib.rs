@@ -42,10 +42,12 @@ pub mod naming;
 pub mod network;
 pub mod network_identity;
 pub mod node;
+pub mod node_addresses;
 pub mod one_off;
 pub mod options;
 pub mod pinned_tag;
 pub mod port_scope;
+pub mod project_settings;
 pub mod quorum;
 pub mod reason;
 pub mod reboot;
@@ -108,6 +110,6 @@ pub use task_state::{Actor, TaskState};
 pub use time::Timestamp;
 pub use timers::Timers;
 pub use volumes::{
-    backup, claim, generation, host_path, image_volume, local_snapshot, operation, replication,
-    seed, snapshot_choice, writer,
+    backup, claim, data_history, generation, host_path, image_volume, local_snapshot, operation,
+    replication, seed, snapshot_choice, writer,
 };

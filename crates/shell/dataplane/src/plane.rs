@@ -14,7 +14,8 @@
 //! `design/networks.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,13 +39,14 @@ use crate::changes::ChangeWatch;
 use crate::firewall::{self, Firewall};
 use crate::mesh::{self, DesiredMesh, Gateway};
 use crate::mtu::{self, Link};
-use crate::namespace::{CommandError, on_own_thread};
+use crate::namespace::{CommandError, on_own_thread, wireguard_namespace};
 use crate::ports::{AppliedNetworks, Ports};
 use crate::probe::{self, Peers, Prober};
 use crate::problems::{self, Problems, Topic};
 use crate::process::{Process, ProcessStage, Running};
 use crate::replication_link::{self, ReplicationLink};
 use crate::segment::{self, Segment};
+use crate::sender_filter::{self, SenderFilter};
 use crate::silence::Silence;
 use crate::uplink::{self, Uplinks};
 use crate::{dns, drain, family, host, wireguard};
@@ -96,6 +98,21 @@ impl LazyPlane {
     /// Returns the latest network state from the managers.
     pub fn attached(&self) -> Option<NodeNetworks> {
         self.get()?.desired.borrow().clone()
+    }
+
+    /// Names addresses at which this node has reached other nodes by other means. WireGuard tries
+    /// them if a peer does not answer. Does nothing unless the plane runs.
+    pub fn set_proven_addresses(&self, addresses: BTreeMap<NodeId, IpAddr>) {
+        if let Some(plane) = self.get() {
+            plane.wireguard.set_proven_addresses(addresses);
+        }
+    }
+
+    /// Returns the network namespace of WireGuard, if the plane runs and has created it. A socket
+    /// that is opened there reaches the other nodes at their addresses inside WireGuard.
+    pub fn tunnel_namespace(&self) -> Option<PathBuf> {
+        let namespace = wireguard_namespace();
+        (self.get().is_some() && namespace.exists()).then(|| namespace.into_path())
     }
 
     /// Names the nodes with which this one replicates volumes. An empty set removes the link to
@@ -232,6 +249,7 @@ impl Plane {
             }
         }
         EngineLabel::AnswersProbes.set(&mut engine.labels, "1");
+        EngineLabel::FiltersSenders.set(&mut engine.labels, "1");
 
         let silent: Vec<_> =
             self.silence.lasting().iter().take(SILENT_PEERS_MAX).map(NodeId::to_string).collect();
@@ -353,6 +371,7 @@ pub(crate) async fn remove_all() -> Result<(), CommandError> {
     wireguard::remove_all().await;
     uplink::remove().await;
     crate::sealed::remove().await;
+    sender_filter::remove().await;
 
     mesh.and(ports)?;
     if is_clean {
@@ -458,6 +477,7 @@ struct Reconciler {
     uplinks: Uplinks,
     link: Link,
     firewall: Firewall,
+    sender_filter: SenderFilter,
     changes: ChangeWatch,
     /// Whether the obsolete networks of an earlier process are gone.
     are_leftovers_removed: bool,
@@ -473,6 +493,7 @@ impl Reconciler {
             uplinks: Uplinks::default(),
             link: Link::default(),
             firewall: Firewall::default(),
+            sender_filter: SenderFilter::default(),
             changes: ChangeWatch::routing().with_firewall(),
             are_leftovers_removed: false,
             problems,
@@ -527,8 +548,13 @@ impl Reconciler {
             self.are_leftovers_removed = segment::remove_others(&vnis).await;
         }
 
+        let error = self.sender_filter.apply(attached).await.err();
+        let mut is_done = error.is_none();
+        let problem = error.map(|error| format!("cannot filter the senders of VXLAN: {error}"));
+        self.problems.set(Topic::Senders, problem);
+
         let link_mtu = self.link.mtu(attached).await;
-        let mut is_done = self.close_obsolete_networks(attached).await;
+        is_done &= self.close_obsolete_networks(attached).await;
         is_done &= self.apply_networks(attached, link_mtu).await;
 
         let running = self.channels.running.borrow_and_update().clone();
@@ -660,6 +686,7 @@ impl Reconciler {
         }
 
         self.gateway.check().await;
+        self.sender_filter.check().await;
         self.uplinks.invalidate();
         self.link.invalidate();
         self.firewall =

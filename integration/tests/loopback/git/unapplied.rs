@@ -1,6 +1,7 @@
 //! Commits with a change that a deploy cannot apply.
 
 use anyhow::Result;
+use integration::{Problems, expect_problems};
 
 use super::site::{SHOP, Site, on_site};
 use crate::commands::assert_has;
@@ -28,6 +29,7 @@ fn with_build(site: &Site, keys: &str) -> Result<()> {
 #[test]
 #[ignore = "soak: needs sshd, and waits for checks"]
 fn a_commit_whose_code_would_not_run_is_held() -> Result<()> {
+    expect_problems(&[Problems::Git]);
     on_site(1, |site| {
         with_build(&site, "image: web:1")?;
         site.deploy_shop("--interval 5s")?;

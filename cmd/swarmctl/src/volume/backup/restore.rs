@@ -1,4 +1,4 @@
-//! `volume restore`: restores a volume from a snapshot.
+//! `volume restore`: restores a volume from a backup.
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -15,7 +15,7 @@ use crate::member_sets::{MemberArgs, Scope};
 use crate::out::inspect::combine_errors;
 use crate::volume::moves::move_group;
 use crate::volume::names;
-use crate::volume::operation::{follow, list_operations};
+use crate::volume::operation::{self, follow, list_operations};
 use crate::{listing, out, resolve};
 
 /// Flags of `volume restore`. An empty value, as from an unset variable, must not mean the default.
@@ -23,7 +23,7 @@ use crate::{listing, out, resolve};
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     repository: RepositoryArgs,
-    /// ID of the snapshot, or a prefix of it (default: the newest that has the volume's data)
+    /// ID of the backup, or a prefix of it (default: the newest that has the volume's data)
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     snapshot: Option<String>,
     /// Restore into a new volume of this name, and leave the volume as it is
@@ -101,7 +101,7 @@ async fn finish(client: &Client, source: &str, started: OperationStatus) -> Resu
     let (outcome, node) = (done.outcome.unwrap_or_default(), done.hostname);
     for snapshot in &outcome.snapshots {
         let (id, time) = (&snapshot.id, listing::time(snapshot.time_ns));
-        out::note(&format!("restored snapshot {id:.8} of {time} on node {node}"));
+        out::note(&format!("restored backup {id:.8} of {time} on node {node}"));
     }
     if !outcome.message.is_empty() {
         out::note_with_hints(&format!("warning: {}", outcome.message));
@@ -121,7 +121,7 @@ async fn start(
     attempt: &str,
     mut request: StartOperationRequest,
 ) -> Result<OperationStatus> {
-    let started = match call(attempt, client.backups().start(request.clone())).await {
+    let started = match operation::start(client, attempt, request.clone()).await {
         Err(error) if error.is(Refusal::SplitsGroup) => {
             out::note("other volumes must be on the same node, so all of them move first");
             move_group(client, &request.volume, request.slot, &request.node_id).await?;

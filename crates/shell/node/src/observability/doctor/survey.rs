@@ -4,6 +4,8 @@ use std::cmp::Reverse;
 
 use cluster_state::State;
 use control::network::data_path::{is_disconnected, may_send_cleartext};
+use ingress_entry::eligibility::is_public;
+use ingress_rules::reach::{self, Unreached};
 use pki::NodeChain;
 use types::data_path::TrafficEncryption;
 use types::naming::task_name;
@@ -24,31 +26,52 @@ pub(super) fn of_manager(state: &State, with_tasks: bool) -> pb::SurveyResponse 
         tasks.truncate(TASKS_MAX);
     }
 
+    let unreached = reach::unreached(state);
+    let nodes = state.nodes().iter().map(|node| survey_node(state, node, unreached.get(&node.id)));
+
     pb::SurveyResponse {
         is_manager: true,
-        nodes: state.nodes().iter().map(|node| survey_node(state, node)).collect(),
+        nodes: nodes.collect(),
         networks: control::network::survey(state),
         git_programs: git_runner::needed_programs(state),
         data_path_port: overlay::data_path_port(state).into(),
         encrypts_traffic: mode == Some(TrafficEncryption::On),
         prepares_encryption: mode == Some(TrafficEncryption::Preparing),
         wireguard_port: encryption.map_or(0, |settings| settings.port.into()),
+        unfiltered_reason: Some(unfiltered_reason(state).unwrap_or_default()),
         tasks: tasks.into_iter().map(|task| survey_task(state, task)).collect(),
         ..pb::SurveyResponse::default()
     }
 }
 
-/// Returns the address at which other proxies reach a node's proxy, if it is running.
-fn proxy_addr(state: &State, node: &Node) -> Option<String> {
-    let proxy = state.proxies().get(node.id);
-    let mut addr = proxy.filter(|proxy| !proxy.fingerprint.is_empty())?.address;
-    if addr.ip().is_unspecified() {
-        addr.set_ip(node.status.ip()?);
+/// Returns why some node accepts VXLAN packets from any address.
+fn unfiltered_reason(state: &State) -> Option<String> {
+    if let Err(unknown) = overlay::Senders::of(state) {
+        return Some(unknown.to_string());
     }
-    Some(addr.to_string())
+
+    let mut members = state.nodes().iter().filter(|node| node.carries_networks());
+    let outdated = members.find(|node| !node.conditions().filters_senders())?;
+    Some(format!("node {} needs swarmd 0.7.0 to check the sender", outdated.hostname()))
 }
 
-fn survey_node(state: &State, node: &Node) -> pb::SurveyedNode {
+fn has_public_interface(node: &Node) -> bool {
+    let mut addresses = node.data_path.links.iter().flat_map(|links| &links.addresses);
+    node.carries_networks() && addresses.any(|address| is_public(*address))
+}
+
+/// Returns the address at which other proxies reach a node's proxy, if it is running and they have
+/// no other way to it. Otherwise a failed connection to one address would prove nothing.
+fn proxy_addr(state: &State, node: &Node) -> Option<String> {
+    let proxy = state.proxies().get(node.id);
+    let running = proxy.filter(|proxy| !proxy.fingerprint.is_empty())?;
+    let peer = reach::peer(state.enabled_ingress()?, node, running)?;
+
+    let is_only_way = peer.other_addresses.is_empty() && peer.tunnel_address.is_none();
+    is_only_way.then(|| peer.address.to_string())
+}
+
+fn survey_node(state: &State, node: &Node, unreached: Option<&Unreached<'_>>) -> pb::SurveyedNode {
     let description = node.description.as_deref();
     let pem = String::from_utf8_lossy(&node.certificate.certificate);
     let chain = NodeChain::parse(&pem).ok();
@@ -70,8 +93,13 @@ fn survey_node(state: &State, node: &Node) -> pb::SurveyedNode {
         link_mtu: node.conditions().link_mtu().map_or(0, u32::from),
         may_send_cleartext: may_send_cleartext(state, node),
         is_disconnected: is_disconnected(node),
+        has_public_interface: has_public_interface(node),
+        ignores_memory_limits: node.conditions().ignores_memory_limits(),
         is_witness: node.is_witness(),
         proxy_addr: proxy_addr(state, node).unwrap_or_default(),
+        proxy_problem: unreached
+            .map(|found| format!("{}; {}", found.describe(state), found.remedy(state)))
+            .unwrap_or_default(),
         is_stock_engine: description.is_some_and(|description| !description.runs_swarmd()),
         answers_probes: node.conditions().answers_probes(),
         engine_version: version.unwrap_or_default(),
