@@ -29,8 +29,8 @@ fn with_build(site: &Site, keys: &str) -> Result<()> {
 #[test]
 #[ignore = "soak: needs sshd, and waits for checks"]
 fn a_commit_whose_code_would_not_run_is_held() -> Result<()> {
-    expect_problems(&[Problems::Git]);
     on_site(1, |site| {
+        expect_problems(&[Problems::Git]);
         with_build(&site, "image: web:1")?;
         site.deploy_shop("--interval 5s")?;
         deployed(&site, "echo text > README.md; sed -i 's/:-1/:-2/' compose.yaml")?;
