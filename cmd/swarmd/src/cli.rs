@@ -316,7 +316,8 @@ pub(crate) struct RunArgs {
 /// Arguments of `restore`.
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
-    /// Backup file from `swarmctl cluster backup`, or kit from `swarmctl backup kit`
+    /// Backup file from `swarmctl cluster backup`, or kit from `swarmctl backup kit`; `-` reads it
+    /// from standard input
     pub file: PathBuf,
     /// Verify the backup and show its contents, without restoring it
     #[arg(long)]

@@ -13,7 +13,7 @@ use node::Start;
 use crate::logging::open_log;
 use crate::report::print_line;
 use crate::start_options::StartOptions;
-use crate::{exit, join_token};
+use crate::{exit, join_token, restore_input};
 
 /// The environment variable that marks the background child, which must leave its parent's session.
 const OWN_SESSION: &str = "SWARMD_OWN_SESSION";
@@ -78,6 +78,9 @@ pub(crate) fn detach(state_dir: &Path, start_options: &StartOptions) -> anyhow::
         && matches!(start, Start::Run { .. } | Start::Restore { .. })
     {
         join_token::pass_unlock_key(&mut command, key)?;
+    }
+    if let Start::Restore { file, .. } = start {
+        command.env(restore_input::PATH_ENV, file);
     }
     let mut child = command
         .env(OWN_SESSION, "1")

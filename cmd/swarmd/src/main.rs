@@ -27,6 +27,7 @@ mod pause_guard;
 mod ready;
 mod report;
 mod restore;
+mod restore_input;
 mod run;
 mod shutdown;
 mod sockets;

@@ -10,6 +10,7 @@ use wire::kit::Kit;
 
 use crate::cli::{KitArgs, RecoverArgs, RestoreArgs};
 use crate::report::print_result;
+use crate::restore_input::RestoreInput;
 use crate::start_options::StartOptions;
 use crate::{exit, join_token, run, unlock};
 
@@ -24,7 +25,20 @@ after that, `swarmd run` on the other survivors lets them in again.";
 pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
     let RestoreArgs { file, dry_run, drill, force, allow_second_cluster, kit, key, common, node } =
         args;
-    let kit = read_kit(&file, kit).with_context(|| format!("cannot restore {}", file.display()))?;
+    if !dry_run {
+        // This may restart the program, so it precedes the reading of a pipe.
+        join_token::discard()?;
+    }
+
+    let attempt = || format!("cannot restore {}", file.display());
+    let stdin = Path::new(join_token::STDIN);
+    ensure!(
+        file != stdin || key.unlock_key_file.as_deref() != Some(stdin),
+        "only one of the file and the unlock key can come from standard input"
+    );
+    let source = RestoreInput::open(&file).with_context(attempt)?;
+    let kit = read_kit(&source.text, kit).with_context(attempt)?;
+    let file = source.path.clone();
 
     if dry_run {
         let unlock_key = unlock::read(&key)?;
@@ -35,7 +49,6 @@ pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
         return Ok(exit::DONE);
     }
 
-    join_token::discard()?;
     let options = node::RestoreOptions { drill, force, allow_second_cluster };
     let start_options = StartOptions {
         unlock_key: unlock::read(&key)?,
@@ -44,11 +57,9 @@ pub(crate) fn restore(args: RestoreArgs) -> anyhow::Result<ExitCode> {
     run::node(common, node, start_options)
 }
 
-/// Reads the file as a kit. Returns `None` if it is something else, such as a backup.
-fn read_kit(file: &Path, args: KitArgs) -> anyhow::Result<Option<Box<KitOptions>>> {
-    // A pipe can be read only once, so it is left to the reader of backups.
-    let text = if file.is_file() { input::text(file).unwrap_or_default() } else { String::new() };
-    if !Kit::is_in(&text) {
+/// Reads a text as a kit. Returns `None` if it is something else, such as a backup.
+fn read_kit(text: &str, args: KitArgs) -> anyhow::Result<Option<Box<KitOptions>>> {
+    if !Kit::is_in(text) {
         ensure!(args == KitArgs::default(), "it is not a readable kit, which these flags need");
         return Ok(None);
     }
@@ -63,7 +74,7 @@ fn read_kit(file: &Path, args: KitArgs) -> anyhow::Result<Option<Box<KitOptions>
         None => Vec::new(),
     };
     Ok(Some(Box::new(KitOptions {
-        kit: Kit::read(&text)?,
+        kit: Kit::read(text)?,
         target: args.target,
         snapshot: args.snapshot.map(|id| id.to_ascii_lowercase()),
         credentials,

@@ -25,3 +25,8 @@ pub fn bytes(path: &Path) -> io::Result<Vec<u8>> {
 pub fn text(path: &Path) -> io::Result<String> {
     decode(&bytes(path)?).map_err(io::Error::other)
 }
+
+/// Decodes text of which only the ASCII part matters, such as a kit below a note in Latin-1.
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned())
+}

@@ -12,7 +12,10 @@
 //! ```
 //!
 //! People keep it in password managers, so the checksum ignores comments, empty lines, indentation
-//! and line endings. No value has a line break, so nothing is escaped.
+//! and line endings. No value has a line break, so nothing is escaped. The module `repair` undoes
+//! what else such programs do to a text.
+
+mod repair;
 
 use std::collections::BTreeMap;
 
@@ -20,7 +23,8 @@ use cluster_state::State;
 use seal::Key;
 use types::{SecretBytes, Target};
 
-const MAGIC: &str = "swarmd-kit ";
+const BACKUP_MAGIC: &str = "swarmd-backup ";
+const MAGIC: &str = "swarmd-kit";
 const FIRST_LINE: &str = "swarmd-kit 1";
 const TITLE: &str = "# Recovery kit of a swarmd cluster";
 
@@ -66,6 +70,9 @@ pub enum KitError {
     /// It is intact, but has an unknown format or key.
     #[error("the kit was written by a newer version of swarmd; restore it with that one")]
     Newer,
+    /// The text has kits that differ, as a thread of e-mails may.
+    #[error("the file has several different kits; keep only the newest one in it")]
+    Several,
 }
 
 impl From<&Target> for KitTarget {
@@ -95,9 +102,8 @@ impl Kit {
 
     /// Whether a text is meant to be a kit, even if it is damaged.
     pub fn is_in(text: &str) -> bool {
-        let is_ours =
-            |line: &str| [MAGIC, TITLE, "checksum=\""].iter().any(|start| line.starts_with(start));
-        !text.starts_with("swarmd-backup ") && trimmed_lines(text).any(is_ours)
+        let has_mark = || [MAGIC, TITLE, "checksum=\""].iter().any(|mark| text.contains(mark));
+        !text.starts_with(BACKUP_MAGIC) && (has_mark() || repair::read(text).is_ok())
     }
 
     /// Returns the text of the file.
@@ -112,11 +118,18 @@ impl Kit {
         self.lines() == other.lines()
     }
 
-    /// Parses the text of a file.
+    /// Parses a text that contains a kit, also if it was wrapped, quoted or escaped.
     ///
     /// # Errors
-    /// If it is damaged, or has an unknown format.
+    /// If it is damaged, has an unknown format, or has several kits.
     pub fn read(text: &str) -> Result<Self, KitError> {
+        match Self::read_unchanged(text) {
+            Err(KitError::Damaged) => repair::read(text),
+            result => result,
+        }
+    }
+
+    fn read_unchanged(text: &str) -> Result<Self, KitError> {
         let is_content = |line: &&str| !line.is_empty() && !line.starts_with('#');
         let mut lines: Vec<_> = trimmed_lines(text).filter(is_content).collect();
 
@@ -216,7 +229,9 @@ mod tests {
         let kit = kit("s3cret");
         let text = kit.write();
         for line in kit.lines().into_iter().chain(text.lines().last().map(str::to_owned)) {
-            for changed in [String::new(), format!("{line}x")] {
+            let mut inside = line.clone();
+            inside.insert(line.len() - 1, 'x');
+            for changed in [String::new(), format!("{line}x"), inside] {
                 let damaged = text.replacen(&line, &changed, 1);
                 assert!(Kit::is_in(&damaged));
                 assert_eq!(Kit::read(&damaged).err(), Some(KitError::Damaged), "{line}");
