@@ -7,6 +7,7 @@ use crate::facts::Facts;
 use crate::failed;
 use crate::login::Login;
 use crate::plan::{self, Goal, PlanError, Step};
+use crate::restore::Restore;
 use crate::session::Session;
 use crate::source::{Blob, Sources, checksum};
 
@@ -29,6 +30,7 @@ pub(crate) struct Values<'a> {
     pub keeps_newer_version: bool,
     pub encrypts_traffic: bool,
     pub is_witness: bool,
+    pub restore: Option<&'a Restore<'a>>,
 }
 
 /// A node that is ready.
@@ -104,10 +106,14 @@ impl Machine {
             Step::InstallSops(program) => self.copy(&attempt, "/usr/local/bin/sops", program).await,
             Step::InstallDrbdUtils => self.install_drbd_utils(&attempt).await,
             Step::InstallGit => self.install_git(&attempt).await,
-            Step::Init | Step::Join => {
+            Step::Init | Step::Restore | Step::Join => {
                 if !values.engine_labels.is_empty() {
                     run(&["labels", values.engine_labels]).await?;
                 }
+                if let Some(restore) = values.restore {
+                    return restore.run(self, &attempt, values.advertise_addr).await;
+                }
+
                 let encrypts = flag(values.encrypts_traffic);
                 let witness = flag(values.is_witness);
                 let Values { advertise_addr, manager_addr, token, .. } = *values;

@@ -17,6 +17,7 @@ use crate::login::{Login, split_address};
 use crate::plan::{Goal, Step};
 use crate::ports::{self, Seed};
 use crate::provider::inventory;
+use crate::restore::{Restore, RestoreArgs};
 use crate::session::Session;
 use crate::source::SourceArgs;
 use crate::{address, cluster, failed};
@@ -39,6 +40,8 @@ pub struct InitArgs {
     /// SSH login of the machine: root, or a user who can run sudo without a password
     #[arg(value_name = "USER@HOST")]
     pub(crate) login: Login,
+    #[command(flatten)]
+    pub(crate) restore: RestoreArgs,
 }
 
 /// Flags of `machine add`.
@@ -109,10 +112,15 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
     let name = proposed_name
         .map_err(|why| failed(format!("invalid context name: {why}"), "use --name"))?;
     context::check_free(&Config::load()?, &name, &args.login.url())?;
+    let restore = args.restore.load()?;
 
     let mut machine = Machine::inspect(&args.login).await?;
-    let steps = machine.plan(&source, Goal::Init)?;
-    if args.encrypt_traffic {
+    let goal = match &restore {
+        Some(restore) => Goal::Restore { cluster: &restore.kit.cluster },
+        None => Goal::Init,
+    };
+    let steps = machine.plan(&source, goal)?;
+    if args.encrypt_traffic && restore.is_none() {
         check_wireguard(&machine)?;
     }
     if args.common.dry_run {
@@ -126,23 +134,7 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
     if let Some(id) = &machine.facts.cluster {
         machine.report(format_args!("is already in cluster {id}"));
     }
-    let engine_labels = args.common.engine_labels.join(",");
-    for step in &steps {
-        let advertise_addr = match (step, &args.common.advertise_addr) {
-            (Step::Init, Some(given)) => given.clone(),
-            (Step::Init, None) => choose_address(&mut machine, args.encrypt_traffic).await?,
-            _ => String::new(),
-        };
-        let values = Values {
-            advertise_addr: &advertise_addr,
-            engine_labels: &engine_labels,
-            encrypts_traffic: args.encrypt_traffic,
-            ..Values::default()
-        };
-        machine.apply(step, &values).await?;
-    }
-
-    let id = machine.wait(&Values::default()).await?.node;
+    let id = set_up_first_manager(&mut machine, &steps, args, restore.as_ref()).await?;
     let access = access(&machine);
     let client = Client::connect_remote(access.login.remote(access.sudo)?).await?;
     finish(&client, &machine, &id, &args.common).await?;
@@ -152,13 +144,49 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
         context::add(config, &name, access.context())
     })?;
     if selection.name(&Config::load()?) == name {
-        out::print(&format!("The current context is now {name}."))
+        out::print(&format!("The current context is now {name}."))?;
     } else {
         out::print(&format!(
             "Saved context {name}, but a local daemon or an environment variable takes precedence. \
              To reach this cluster, add --context {name}."
-        ))
+        ))?;
     }
+
+    if restore.is_some() {
+        out::note("hint: add more machines if the data needs them");
+        out::note("hint: then restore the volumes: `swarmctl cluster recover`");
+    }
+    Ok(())
+}
+
+/// Carries out the steps of `machine init`, and returns the ID of the node once it is ready.
+async fn set_up_first_manager(
+    machine: &mut Machine,
+    steps: &[Step<'_>],
+    args: &InitArgs,
+    restore: Option<&Restore<'_>>,
+) -> Result<String> {
+    let engine_labels = args.common.engine_labels.join(",");
+    let unlock_key = restore.map(Restore::unlock_key).unwrap_or_default();
+    let values = Values {
+        engine_labels: &engine_labels,
+        unlock_key: &unlock_key,
+        encrypts_traffic: args.encrypt_traffic,
+        restore,
+        ..Values::default()
+    };
+
+    for step in steps {
+        let advertise_addr = match (step, &args.common.advertise_addr) {
+            (Step::Init | Step::Restore, Some(given)) => given.clone(),
+            (Step::Init | Step::Restore, None) => {
+                choose_address(machine, args.encrypt_traffic).await?
+            }
+            _ => String::new(),
+        };
+        machine.apply(step, &Values { advertise_addr: &advertise_addr, ..values }).await?;
+    }
+    Ok(machine.wait(&values).await?.node)
 }
 
 /// Fails if a new machine lacks WireGuard and has no `apt-get` to install it.

@@ -8,7 +8,7 @@
 //! - `facts`, `source`, `release`, `files`: what a machine has, and what can be installed.
 //! - `plan`, `address`: the decisions. `apply`, `ports`: their execution.
 //! - `enroll`, `upgrade`, `remove`, `list`, `inspect`, `environment`: commands.
-//! - `cluster`: calls to a manager.
+//! - `restore`: the kit of `machine init --kit`. `cluster`: calls to a manager.
 //! - `provider`: machines that a driver creates. [`reboot`]: reboots and patches, one at a time.
 //! - `config`, [`context`]: the settings that are stored on the user's machine.
 
@@ -31,6 +31,7 @@ pub mod reboot;
 mod release;
 mod remove;
 mod replication;
+mod restore;
 mod session;
 mod source;
 mod upgrade;
@@ -44,7 +45,7 @@ use crate::context::Selection;
 /// Commands for machines.
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Set up a machine over SSH and create a cluster on it
+    /// Set up a machine over SSH, and create or restore a cluster on it
     Init(enroll::InitArgs),
     /// Set up machines over SSH and join them to the cluster
     Add(enroll::AddArgs),

@@ -31,6 +31,8 @@ const GIT_COMMANDS: [&str; 3] = ["git", "ssh", "age-keygen"];
 pub(crate) enum Goal<'a> {
     /// The first manager of a cluster.
     Init,
+    /// The first manager of the cluster with this ID, which is restored from its backups.
+    Restore { cluster: &'a str },
     /// A node of an existing cluster, described by its node IDs and its manager's clock offset.
     Join { cluster: &'a str, nodes: &'a [String], clock_offset: i64, is_witness: bool },
     /// The same node, with a different version.
@@ -57,6 +59,7 @@ pub(crate) enum Step<'a> {
     /// Only Git sources need these, so the step never fails the machine either.
     InstallGit,
     Init,
+    Restore,
     CheckPorts,
     Join,
     Start,
@@ -90,6 +93,7 @@ pub(crate) fn plan<'a>(
         Goal::Upgrade { node } => return plan_upgrade(facts, source, node),
         _ if facts.cluster.is_some() => return plan_existing_node(facts, goal),
         Goal::Init => (0, vec![Step::Init]),
+        Goal::Restore { .. } => (0, vec![Step::Restore]),
         Goal::Join { clock_offset, .. } => (clock_offset, vec![Step::CheckPorts, Step::Join]),
     };
     check_newcomer(facts, clock_offset)?;
@@ -131,10 +135,10 @@ fn plan_existing_node(facts: &Facts, goal: Goal<'_>) -> Result<Vec<Step<'static>
                          copy of the cluster state";
     let own = facts.cluster.as_deref().unwrap_or_default();
     match goal {
-        Goal::Init if facts.is_worker => {
+        Goal::Init | Goal::Restore { .. } if facts.is_worker => {
             refuse(format!("the machine is a worker of cluster {own}"), LEAVE)
         }
-        Goal::Join { cluster, .. } if cluster != own => {
+        Goal::Join { cluster, .. } | Goal::Restore { cluster } if cluster != own => {
             refuse(format!("the machine is in another cluster, {own}"), LEAVE)
         }
         Goal::Join { nodes, .. } if facts.node.as_ref().is_some_and(|id| !nodes.contains(id)) => {
@@ -365,6 +369,7 @@ impl fmt::Display for Step<'_> {
             Self::InstallDrbdUtils => f.write_str("install drbd-utils"),
             Self::InstallGit => f.write_str("install git, ssh and age"),
             Self::Init => f.write_str("create the cluster"),
+            Self::Restore => f.write_str("restore the cluster state"),
             Self::CheckPorts => f.write_str("check the ports"),
             Self::Join => f.write_str("join the cluster"),
             Self::Start => f.write_str("start the daemon"),

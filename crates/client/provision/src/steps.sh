@@ -105,8 +105,8 @@ with_settings() (
 
 node_facts() {
     local pid flag cluster
-    # The file begins with a version and a checksum.
-    if cluster=$(tail -c +6 $state/cluster 2>/dev/null); then
+    # The file begins with a version and a checksum. An interrupted restore has no cluster yet.
+    if [ ! -e $state/restore-in-progress ] && cluster=$(tail -c +6 $state/cluster 2>/dev/null); then
         say cluster "$cluster"
         if grep -qsx "Cluster: *$cluster" $state/status; then
             say node "$(sed -n 's/^Node: *//p' $state/status)"
@@ -383,6 +383,35 @@ step_enter() {
     else
         quietly with_settings join "${flags[@]}" --token-file - "$manager" < <(echo "$token")
     fi
+}
+
+# Restores the cluster state from a kit. The secrets are only in memory, and only during this step.
+step_restore() {
+    local advertise target snapshot images key kit_bytes credential_bytes kit credentials output line flags=(--detach)
+    take advertise target snapshot images key kit_bytes credential_bytes
+    { IFS= read -r -N "$kit_bytes" kit && IFS= read -r -N "$credential_bytes" credentials; } || die "the connection was lost"
+    lock
+    [ ! -e $state/cluster ] || [ -e $state/restore-in-progress ] || return 0
+
+    secrets=$(mktemp -d /run/swarmd-restore.XXXXXX) || exit 1
+    trap 'rm -rf "$secrets"' EXIT
+    printf %s "$kit" >"$secrets/kit"
+    printf %s "$credentials" >"$secrets/credentials"
+    printf %s "$key" >"$secrets/unlock-key"
+    [ -z "$credentials" ] || flags+=("--credentials-file=$secrets/credentials")
+    [ -z "$key" ] || flags+=("--unlock-key-file=$secrets/unlock-key")
+    [ -z "$advertise" ] || flags+=("--advertise-addr=$advertise")
+    [ -z "$target" ] || flags+=("--target=$target")
+    [ -z "$snapshot" ] || flags+=("--snapshot=$snapshot")
+    [ "$images" = yes ] || flags+=(--no-images)
+
+    allow_reboots
+    ! has_systemd || quietly systemctl enable swarmd
+    export SWARMD_EXECUTOR=docker
+    output=$(with_settings restore "${flags[@]}" "$secrets/kit" 2>&1 9>&- </dev/null) || die "$(tail -n 5 <<<"$output")"
+    # A restore runs outside the unit, in which the next step starts the daemon again.
+    ! has_systemd || quietly swarmd stop
+    while IFS= read -r line; do say note "$line"; done < <(grep -vE 'SWMTKN|SWMKEY|^node ready' <<<"$output")
 }
 
 # Starts the daemon if it is not running, and waits until it is ready.

@@ -55,7 +55,7 @@ fn apply(facts: &mut Facts, step: &Step<'_>) {
         Step::InstallDrbdUtils => facts.commands.extend(["drbdadm".to_owned()]),
         Step::InstallGit => facts.commands.extend(GIT_COMMANDS.map(str::to_owned)),
         Step::CheckPorts => {}
-        Step::Init | Step::Join | Step::Start | Step::Restart => {
+        Step::Init | Step::Restore | Step::Join | Step::Start | Step::Restart => {
             facts.cluster = Some("ours".into());
             facts.daemon = Some(SWARMD.into());
             facts.is_outdated = false;
@@ -97,6 +97,19 @@ fn a_bare_machine_gets_everything_before_it_joins() {
         "join the cluster",
     ];
     assert_eq!(step_descriptions(&bare(), &source(1), JOIN), expected);
+}
+
+#[test]
+fn a_restore_prepares_a_bare_machine_and_leaves_other_clusters_alone() {
+    let restore = |cluster| Goal::Restore { cluster };
+    let bare = Facts { clock_offset: 0, ..bare() };
+    let steps = step_descriptions(&bare, &source(1), restore("ours"));
+    assert!(steps.contains(&"install restic".to_owned()), "{steps:?}");
+    assert_eq!(steps.last().unwrap(), "restore the cluster state");
+
+    assert_eq!(plan(&node(), &source(1), restore("ours")).unwrap(), []);
+    let refusal = plan(&node(), &source(1), restore("theirs")).unwrap_err();
+    assert!(refusal.cause.contains("another cluster"), "{refusal:?}");
 }
 
 #[test]

@@ -14,6 +14,7 @@ use crate::config::Config;
 use crate::context::{self, Selection};
 use crate::enroll::{self, AddArgs, Common, InitArgs};
 use crate::login::{Login, is_plain};
+use crate::restore::RestoreArgs;
 use crate::{cluster, failed};
 
 /// Flags of `machine create`.
@@ -223,8 +224,13 @@ async fn enroll_all(
     let mut target = selection;
     if new_context.is_some() {
         let common = args.common.clone();
-        let init =
-            InitArgs { name: new_context, encrypt_traffic: true, common, login: logins.remove(0) };
+        let init = InitArgs {
+            name: new_context,
+            encrypt_traffic: true,
+            common,
+            restore: RestoreArgs::default(),
+            login: logins.remove(0),
+        };
         Box::pin(enroll::init(selection, &init)).await?;
         target = &new_cluster;
     }
