@@ -163,7 +163,7 @@ pub(crate) async fn status(client: &Client) -> Result<IngressStatus> {
     call("read the ingress", client.ingress().get(GetIngressRequest {})).await
 }
 
-async fn routes(client: &Client) -> Result<Vec<RouteStatus>> {
+pub(crate) async fn routes(client: &Client) -> Result<Vec<RouteStatus>> {
     let mut ingress = client.ingress();
     let all = collect(ingress.list_routes(ListRoutesRequest {}));
     call("list the routes", Box::pin(all)).await

@@ -1,6 +1,7 @@
 //! `node recover`: restores the volumes of a lost node on other nodes.
 
 pub(crate) mod all;
+mod remaining;
 mod show;
 
 use std::time::Duration;

@@ -9,7 +9,7 @@ use manager_client::recovery::abandon;
 use tokio::time::{Instant, sleep};
 use wire::api::node_status::State;
 
-use super::{Choices, Planned, carry_out, confirm, show};
+use super::{Choices, Planned, carry_out, confirm, remaining, show};
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out;
@@ -63,7 +63,8 @@ pub(crate) async fn run(client: &Client, choices: &Choices) -> Result<()> {
         }
     }
 
-    crate::image::lost::warn(client).await;
+    // Services whose data is missing will not start, so they are not waited for.
+    Box::pin(remaining::report(client, errors.is_empty())).await;
     combine_errors(errors)
 }
 
