@@ -15,6 +15,8 @@ Every change made after that time is undone:
   - Nodes removed since then are members again. Remove each with `swarmctl node rm --force NODE`.
   - Join tokens rotated since then are valid again. Rotate them with
     `swarmctl join-token --rotate manager` and `swarmctl join-token --rotate worker`.
+  - Users, their tokens, stored variables and alert receivers are those of the backup. If you have
+    removed a user or revoked a token since then, check `swarmctl user ls` and do it again.
   - Secrets, configs, the unlock key and the root CA are those of the backup.";
 
 /// Reports readiness to systemd and on standard output, and ignores write failures.

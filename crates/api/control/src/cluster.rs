@@ -80,7 +80,8 @@ pub fn update(
 
     let updated = crud::update(draft, cluster, State::clusters)?;
     if is_key_changed {
-        lock::make_backups_due(draft)?;
+        // A new recovery kit has only the new key, and opens none of the earlier backups.
+        crate::state_backups::make_due(draft)?;
     }
     Ok(updated)
 }

@@ -39,6 +39,7 @@ pub mod recovery;
 pub mod secret;
 pub mod service;
 pub mod stages;
+pub mod state_backups;
 pub mod task;
 pub mod task_files;
 pub mod volume;

@@ -28,8 +28,8 @@ pub(crate) fn due_after_changes(
 
     let ended_releases = view.releases().iter().map(|release| release.finished_at);
 
-    // A kit that lacks a new target finds it in the backups on the other ones. A change of the
-    // unlock key marks the targets as changed too.
+    // A kit that lacks a new target finds it in the backups on the other ones. Changes of the
+    // unlock key, users, tokens, variables and receivers mark the targets as changed too.
     let changed_targets = view.targets().iter().map(|target| target.meta.updated_at);
 
     // A claim tells where the data is, and which snapshots are its own.

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use cluster_state::{Action, Draft, State};
+use cluster_state::{Draft, State};
 use seal::Key;
 use types::level::SEALED_STORAGE;
-use types::{Cluster, Entropy, Target};
+use types::{Cluster, Entropy};
 
 use crate::crud;
 use crate::error::ControlError;
@@ -60,16 +60,6 @@ pub(crate) fn update_unlock_key(
     let kept = if rotate { None } else { seal::unlock_key(cluster) };
     let key = kept.unwrap_or_else(|| Key::draw(entropy));
     seal::set_unlock_key(cluster, Some(&key));
-    Ok(())
-}
-
-/// Marks the targets of the cluster state as changed, so that each gets a backup soon. A new
-/// recovery kit has only the new unlock key, and opens none of their earlier backups.
-pub(crate) fn make_backups_due(draft: &mut Draft) -> Result<(), ControlError> {
-    let state = draft.state().clone();
-    for target in state.targets().iter().filter(|target| target.gets_cluster_state()) {
-        crud::run(draft, Action::Update(Target::clone(target).into()))?;
-    }
     Ok(())
 }
 

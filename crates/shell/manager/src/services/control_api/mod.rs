@@ -125,6 +125,7 @@ impl ControlApi {
         let is_disk_full = self.quorum.raft_status().is_on_ballast;
         let edit = |draft: &mut Draft| {
             let answer = access::authorized_edit(draft, login, edit, &mut replay)?;
+            control::state_backups::follow_changes(draft)?;
             if is_disk_full {
                 control::full_disk::check(draft.changes())?;
             }
