@@ -4,6 +4,7 @@
 //! has. The requests here change only those records; none of them copies data. The crate
 //! `volume-claims` has the rules. See `design/volumes.md`.
 
+mod applications;
 pub mod backup;
 mod check;
 mod copies;

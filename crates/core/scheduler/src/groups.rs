@@ -130,7 +130,7 @@ pub(crate) fn restrict(
 }
 
 /// Chooses the nodes of several groups before any of their tasks exists.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Planner<'a> {
     view: &'a State,
     /// The tasks of the groups that already have a node.

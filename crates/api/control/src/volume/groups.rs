@@ -60,8 +60,9 @@ pub(super) fn find_conflict(
     Some(explain(state, &group, &Impossible::Home(home, rejection)))
 }
 
-/// Chooses a node for each of the `deployed` services that must meet others at volumes which have
-/// no claim yet. `later` services count as well, unless they would make a group impossible.
+/// Chooses a node for each of the `deployed` services with volumes that have no claim yet, if it
+/// must meet others at them, or belongs to an application with other data. `later` services count
+/// as well, unless they would make a group impossible.
 ///
 /// # Errors
 /// If the deployed services of a group cannot share a node.
@@ -95,7 +96,7 @@ fn choose_nodes(
     deployed: &[ServiceId],
 ) -> Result<BTreeMap<ServiceId, NodeId>, Refusal> {
     let mut planner = Planner::new(state);
-    let mut chosen = BTreeMap::new();
+    let mut chosen = super::applications::choose_nodes(state, groups, deployed, &mut planner);
     for service in deployed {
         if chosen.contains_key(service) {
             continue;
