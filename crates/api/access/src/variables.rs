@@ -59,7 +59,7 @@ fn own_values(state: &State, project: &str) -> Values {
 /// Lists the variables of a project without their values. Every user may see that.
 pub fn list(state: &State, project: &str) -> Vec<pb::StoredVariable> {
     let values = effective(state, project);
-    values.iter().map(|(name, variable)| summary(name, variable)).collect()
+    values.iter().map(|(name, variable)| summary(state, name, variable)).collect()
 }
 
 /// Lists the variables of a project with their values.
@@ -79,15 +79,15 @@ pub fn read(
     let with_value = |(name, variable): (&String, &Variable)| pb::StoredVariable {
         value: String::from_utf8_lossy(variable.value.expose()).into_owned(),
         is_restricted: variable.is_confined && !principal.is_confined(),
-        ..summary(name, variable)
+        ..summary(state, name, variable)
     };
     Ok(values.iter().map(with_value).collect())
 }
 
-fn summary(name: &str, variable: &Variable) -> pb::StoredVariable {
+fn summary(state: &State, name: &str, variable: &Variable) -> pb::StoredVariable {
     pb::StoredVariable {
         name: name.to_owned(),
-        changed_at_ns: variable.changed_at.0,
+        changed_at_ns: state.wall_time(variable.changed_at).0,
         changed_by: variable.changed_by.clone(),
         ..pb::StoredVariable::default()
     }

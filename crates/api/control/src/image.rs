@@ -349,7 +349,7 @@ pub fn list(state: &State, holdings: &[BTreeSet<Blob>]) -> Vec<pb::ImageSummary>
             kind: pb::ImageKind::from(kind).into(),
             platform: format!("{}/{}", manifest.platform.os, manifest.platform.architecture),
             size_bytes: blobs.iter().map(|blob| blob.size_bytes).sum(),
-            pushed_at_ns: image.meta.created_at.0,
+            pushed_at_ns: state.wall_time(image.meta.created_at).0,
             copies: u32::try_from(copies.count()).unwrap_or(u32::MAX),
             services: users.names(image),
             projects: image.projects().cloned().collect(),

@@ -38,7 +38,9 @@ impl Context {
     /// Returns the circumstances of a problem.
     pub fn of(state: &State, problem: &Problem) -> Self {
         let stacks = stacks(state, problem);
-        let only_stack = stacks.first().filter(|_| stacks.len() == 1);
+        // The release of a stack has nothing to do with the target of its backups.
+        let has_release = stacks.len() == 1 && problem.object_kind != "backup";
+        let only_stack = if has_release { stacks.first() } else { None };
         Self {
             cause: cause(state, problem),
             release: only_stack.and_then(|stack| release(state, stack)),

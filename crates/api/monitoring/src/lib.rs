@@ -3,6 +3,7 @@
 mod causes;
 mod census;
 pub mod clock_jumps;
+pub mod clock_offsets;
 mod compat;
 pub mod context;
 mod copies;

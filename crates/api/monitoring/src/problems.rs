@@ -8,6 +8,7 @@ use control::hint;
 use control::network::data_path::may_send_cleartext;
 use control::service::{TaskCounts, rollback};
 use leadership::member::Member;
+use types::backup_failure::FailureCause;
 use types::data_path::TrafficEncryption;
 use types::replication::ReplicationState;
 use types::service::{CanaryPhase, UpdateState};
@@ -49,7 +50,8 @@ impl Managers {
 
 /// All problems, the critical ones first. None quotes a task's output.
 /// [`access::Principal::may_see_problem`] decides who sees which.
-pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> {
+pub fn list(state: &State, managers: &Managers, wall: Timestamp) -> Vec<Problem> {
+    let now = state.cluster_time(wall);
     let census = Census::of(state);
     let mut problems = of_managers(state, managers);
     problems.extend(managers.observed.iter().cloned());
@@ -61,7 +63,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     problems.extend(crate::compat::secrets_with_drivers(state));
     problems.extend(of_webhooks(state));
     problems.extend(of_disks(state));
-    problems.extend(super::credentials::problems(state, now));
+    problems.extend(super::credentials::problems(state, wall));
     problems.extend(super::deploys::problems(state, now));
     problems.extend(super::git_sources::problems(state, now));
     for tasks in census.services.values() {
@@ -69,8 +71,8 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
         problems.extend(super::jobs::problem_of(state, tasks.service, now));
     }
     problems.extend(super::member_sets::problems(state, now));
-    problems.extend(of_data(state, now));
-    problems.extend(of_ingress(state, now));
+    problems.extend(of_data(state, wall));
+    problems.extend(of_ingress(state, wall));
     problems.extend(of_addresses(state));
     problems.extend(super::downgrades::problems(state, now));
     let violations = access::violations::list(state).into_iter();
@@ -290,9 +292,11 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
     {
         let volume = Some(health.volume.as_str()).filter(|name| !name.is_empty());
         let name = format!("{}/{}", health.target, volume.unwrap_or("cluster"));
-        // Omit the cause, which may quote a dump command's output. Viewers must not see that.
-        let what = health.message.split(':').next().unwrap_or_default();
-        let text = format!("{what}\nhint: `swarmctl cluster status` shows the cause");
+        // The error may quote a dump command's output, which viewers must not see.
+        let (what, error) = health.message.split_once(':').unwrap_or((&health.message, ""));
+        let cause = if health.problem == "failed" { FailureCause::of(error) } else { None };
+        let cause = cause.map(|cause| format!(": {}", cause.describe())).unwrap_or_default();
+        let text = format!("{what}{cause}\nhint: `swarmctl cluster status` shows the cause");
         problems.push(problem(
             &format!("backup-{}", health.problem),
             false,

@@ -17,19 +17,19 @@ pub(super) fn of(state: &State, services: &[pb::ServiceSummary]) -> Vec<pb::Stac
         Some(pb::StackSummary {
             preview_of: preview.map(|preview| preview.parent.clone()).unwrap_or_default(),
             name: name.to_owned(),
-            newest: Some(release_summary(kept.first()?)),
-            current: current.map(|release| release_summary(release)),
+            newest: Some(release_summary(state, kept.first()?)),
+            current: current.map(|release| release_summary(state, release)),
         })
     };
     names.into_iter().filter_map(summary).collect()
 }
 
-fn release_summary(release: &Release) -> pb::ReleaseSummary {
+fn release_summary(state: &State, release: &Release) -> pb::ReleaseSummary {
     pb::ReleaseSummary {
         number: release.number,
         state: pb::ReleaseState::from(release.state).into(),
         revision: release.revision.clone(),
-        started_at_ns: release.meta.created_at.0,
+        started_at_ns: state.wall_time(release.meta.created_at).0,
     }
 }
 

@@ -30,7 +30,7 @@ pub fn status(state: &State) -> pb::RebootStatus {
     };
 
     if let Some(run) = current_run(state) {
-        status.started_at_ns = run.started_at.0;
+        status.started_at_ns = state.wall_time(run.started_at).0;
         status.nodes.extend(run.finished.iter().map(|finished| finished_row(state, finished)));
         status.nodes.extend(run.turn.iter().map(|turn| turn_row(state, turn)));
         status.nodes.extend(run.queue.iter().map(|node| row(state, *node, Progress::Queued)));

@@ -58,8 +58,8 @@ pub(super) fn of(state: &State, release: &Release) -> pb::Release {
     pb::Release {
         stack: release.stack().to_owned(),
         number: release.number,
-        started_at_ns: release.meta.created_at.0,
-        finished_at_ns: release.finished_at.0,
+        started_at_ns: state.wall_time(release.meta.created_at).0,
+        finished_at_ns: state.wall_time(release.finished_at).0,
         user: release.user.clone(),
         revision: release.revision.clone(),
         origin: pb::ReleaseOrigin::from(release.origin).into(),

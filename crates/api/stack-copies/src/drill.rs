@@ -19,9 +19,10 @@ use cluster_state::{Draft, Record, State};
 use control_base::crud;
 use control_base::stacks::label_of;
 use types::access::{Owned, Stack};
+use types::backup_failure::FailureCause;
 use types::copies::setting::{CRON, TIME_ZONE, TIMEOUT};
 use types::copies::{DRILL_LABEL, Drill, DrillPhase, Drills, NO_ROOM, StackCopy, Verdict};
-use types::copies::{drill_stack, image_volumes_entry, is_copy};
+use types::copies::{drill_prefix, drill_stack, image_volumes_entry, is_copy};
 use types::level::STACK_COPIES;
 use types::operation::OperationKind;
 use types::task::Eviction;
@@ -73,7 +74,8 @@ fn next_time(
         return Ok(None);
     };
     let time_zone = setting(state, parent, DRILL_LABEL, TIME_ZONE).unwrap_or_default();
-    Ok(volume_operations::calendar(cron, time_zone)?.next_after(time))
+    let calendar = volume_operations::calendar(cron, time_zone)?;
+    Ok(volume_operations::next_due(state, &calendar, time))
 }
 
 fn record_of<'a>(state: &'a State, parent: &str) -> Option<(&'a Stack, &'a Drills)> {
@@ -188,6 +190,8 @@ fn begin(draft: &mut Draft, parent: &str, entropy: &mut dyn Entropy) -> Result<(
         return conclude(draft, parent, Verdict::Skipped, why);
     }
 
+    // The numbers start again with a new record, so an earlier drill may have had these names.
+    removal::forget_restores(draft, &drill_prefix(parent, number))?;
     own_volumes(draft, stack.name(), &plan)?;
     data::restore(draft, &plan.sources, entropy)?;
     edit(draft, parent, |drills| {
@@ -326,8 +330,11 @@ fn failed_restore(state: &State, volume: &str, operation: Option<&Operation>) ->
         OperationKind::Restore(restore) => restore.source.as_str(),
         _ => volume,
     };
+    let cause = FailureCause::of(&operation.outcome.message);
+    let cause = cause.map(|cause| format!(": {}", cause.describe())).unwrap_or_default();
     let why = format!(
-        "the backup of volume {source:?} could not be restored; operation {:.12} has the cause",
+        "the backup of volume {source:?} could not be restored{cause}\n\
+         hint: `swarmctl backup ps` shows the error of operation {:.12}",
         operation.id
     );
     (Verdict::Failed, why)
@@ -389,7 +396,7 @@ fn await_health(
             conclude(draft, parent, Verdict::Skipped, "a service of the copy was removed".into())
         }
         Health::Good if drill.phase == DrillPhase::Checking => {
-            conclude(draft, parent, Verdict::Passed, String::new())
+            conclude(draft, parent, Verdict::Passed, health::unproven(&state, stack, drills))
         }
         Health::Good => {
             let Some(plan) = current_plan(&state, stack, drills) else {

@@ -11,7 +11,7 @@ use control::volume::discarded::is_discarded;
 use control_base::crud;
 use control_base::stacks::services_of;
 use types::access::Stack;
-use types::{NodeId, Timestamp};
+use types::{NodeId, Timestamp, image_volume};
 use wire::swarm::v1 as pb;
 
 use crate::Result;
@@ -136,6 +136,26 @@ pub(crate) fn forget(draft: &mut Draft, stack: &Stack) -> Result<()> {
         }
     }
     crud::remove(draft, Key::Stack(stack.id))
+}
+
+/// Removes the finished restores into deleted volumes whose names begin with `prefix`. They would
+/// keep those names taken.
+pub(crate) fn forget_restores(draft: &mut Draft, prefix: &str) -> Result<()> {
+    let state = draft.state().clone();
+    for operation in state.operations().iter() {
+        let volume = &operation.volume;
+        let owner = image_volume::parse(volume).map_or(volume.as_str(), |name| name.service);
+        if !owner.starts_with(prefix) || operation.is_active() || !operation.work.replaces_data() {
+            continue;
+        }
+
+        let exists = state.claims_of(volume).next().is_some()
+            || state.inventories().iter().any(|inventory| inventory.contains(volume));
+        if !exists {
+            crud::remove(draft, Key::Operation(operation.id))?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the nodes that have, or may have, a volume that the copy has discarded.

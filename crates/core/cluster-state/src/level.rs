@@ -147,6 +147,9 @@ fn service_level(service: &types::Service) -> Option<u32> {
 /// Returns the level of the fields that an object has gained after its kind was introduced.
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
+        Object::Cluster(cluster) if !cluster.clock_leads.is_empty() => {
+            Some(types::level::CLOCK_LEADS)
+        }
         _ if has_writers(object) => Some(types::level::WRITERS),
         Object::Cluster(cluster) if !cluster.mutes.is_empty() => Some(types::level::MUTES),
         Object::Cluster(cluster) if cluster.kept_logs != Default::default() => {

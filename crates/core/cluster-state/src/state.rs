@@ -89,6 +89,21 @@ impl State {
         now.max(Timestamp(self.time.0.saturating_add(1)))
     }
 
+    /// Returns how far cluster time has been ahead of the wall clock, oldest period first.
+    pub fn clock_leads(&self) -> &[types::clock::ClockLead] {
+        self.cluster().map_or(&[], |cluster| &cluster.clock_leads)
+    }
+
+    /// Converts the time of a record to that of the wall clock, for schedules and for users.
+    pub fn wall_time(&self, time: Timestamp) -> Timestamp {
+        types::clock::wall_time(self.clock_leads(), time)
+    }
+
+    /// Converts a present or future time of the wall clock, to compare it with those of records.
+    pub fn cluster_time(&self, wall: Timestamp) -> Timestamp {
+        wall.plus(types::clock::current_lead(self.clock_leads()))
+    }
+
     /// Returns the cluster object, once the first leader has created it.
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.clusters.iter().next()

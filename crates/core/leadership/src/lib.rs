@@ -6,10 +6,12 @@
 //! - [`FeedReader`]: reads committed changes.
 //! - [`Pipeline`], [`stages`]: which stages plan, in which order, and when.
 //! - [`roles`], [`member`]: promotion, demotion and raft membership.
+//! - [`clock_lead`]: how far cluster time is ahead of the wall clock.
 //! - [`level`]: the feature level.
 //! - [`reserved_names`]: labels that services had before they became settings.
 //! - [`logs`]: which nodes a log subscription waits for.
 
+pub mod clock_lead;
 mod feed;
 mod leader_state;
 pub mod level;

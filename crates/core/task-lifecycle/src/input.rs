@@ -125,6 +125,8 @@ pub struct Started {
     pub container: ContainerStatus,
     /// The host-mode ports that were actually published.
     pub ports: Vec<PortConfig>,
+    /// Whether it is the task of a drill, and has passed a health check or a probe.
+    pub has_proof: bool,
 }
 
 /// The details of a task that has exited.

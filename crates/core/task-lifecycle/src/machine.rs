@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use backoff::Backoff;
 use types::assignment::AssignmentOptions;
-use types::message::{KEPT_FILES, UNHEALTHY, VANISHED};
+use types::message::{KEPT_FILES, STARTED_WITH_PROOF, UNHEALTHY, VANISHED};
 use types::task::{ContainerStatus, message};
 use types::{Task, TaskReason, TaskState, TaskStatus, Timestamp, defaults};
 
@@ -512,7 +512,8 @@ impl TaskMachine {
         self.stopped = false;
         self.status.container = Some(Box::new(started.container));
         self.status.ports = started.ports;
-        self.move_to(TaskState::Running, "started", now);
+        let text = if started.has_proof { STARTED_WITH_PROOF } else { "started" };
+        self.move_to(TaskState::Running, text, now);
     }
 
     fn record_exit(&mut self, container: ContainerStatus) {

@@ -103,6 +103,8 @@ pub struct Cluster {
     pub kept_logs: crate::kept_logs::KeptLogs,
     /// The muted problems. Some mutes may have ended.
     pub mutes: Vec<crate::webhook::Mute>,
+    /// How far cluster time has been ahead of the wall clock, oldest period first.
+    pub clock_leads: Vec<crate::clock::ClockLead>,
     /// The address pools from which subnets are allocated.
     pub default_address_pool: Vec<String>,
     /// The prefix length of those subnets.
@@ -142,6 +144,7 @@ impl Cluster {
             fips: false,
             kept_logs: crate::kept_logs::KeptLogs::default(),
             mutes: Vec::new(),
+            clock_leads: Vec::new(),
             default_address_pool: Vec::new(),
             subnet_size: 0,
             vxlan_udp_port: 0,

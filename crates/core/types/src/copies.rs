@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::access::Stack;
 use crate::image_volume;
 use crate::network::NetworkSpec;
+use crate::route::Route;
 use crate::service::ServiceSpec;
 use crate::time::Timestamp;
 
@@ -29,6 +30,10 @@ pub const DRILL_COMMAND_LABEL: &str = "swarmctl.drill.command";
 
 /// Service label: drills leave this service out.
 pub const NO_DRILL_LABEL: &str = "swarmctl.drill.without";
+
+/// Service label of a drill's service: the routes of its original, one in each line. The proxy does
+/// not serve them, but a task has not started until they would answer.
+pub const PROBES_LABEL: &str = "swarmd.drill-probes";
 
 /// The keys in [`PREVIEW_LABEL`] and [`DRILL_LABEL`].
 pub mod setting {
@@ -127,13 +132,14 @@ pub struct Drill {
     pub phase_since: Timestamp,
     /// The volumes that it restores.
     pub volumes: BTreeSet<String>,
-    /// When the oldest of their backups was taken.
+    /// When the oldest of their backups was taken, by the wall clock.
     pub backup_time: Timestamp,
     /// How long it took to restore them.
     pub restore_time: Duration,
     /// The result, from [`DrillPhase::Removing`] on.
     pub verdict: Option<Verdict>,
-    /// Why it has not passed. Viewers can read it, so it quotes no output.
+    /// Why it has not passed, or what it has left unproven. Viewers can read it, so it quotes no
+    /// output.
     pub message: String,
 }
 
@@ -243,6 +249,14 @@ impl NetworkSpec {
 /// Returns whether a spec says that it belongs to a copy. The label grants nothing.
 pub fn is_copy(spec: &ServiceSpec) -> bool {
     spec.task.container().is_some_and(|container| container.labels.contains_key(PARENT_LABEL))
+}
+
+/// Reads [`PROBES_LABEL`].
+pub fn drill_probes(spec: &ServiceSpec) -> Vec<Route> {
+    match spec.annotations.labels.get(PROBES_LABEL) {
+        Some(lines) if is_copy(spec) => lines.lines().flat_map(str::parse).collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the entry in a stack's record that stands for all image volumes of a service. It is not

@@ -123,6 +123,9 @@ pub const MULTI_WRITER_VOLUMES: u32 = 6;
 /// A manager may be a witness. An older leader would give it images, logs and a proxy.
 pub const WITNESSES: u32 = 6;
 
+/// The cluster stores how far its time is ahead of the wall clock.
+pub const CLOCK_LEADS: u32 = 7;
+
 /// A node's record has its latest outages.
 pub const NODE_OUTAGES: u32 = 6;
 

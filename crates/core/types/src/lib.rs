@@ -10,6 +10,7 @@ pub mod attachment;
 pub mod autoscale;
 pub mod capabilities;
 pub mod capacity;
+pub mod clock;
 pub mod cluster;
 pub mod compat;
 pub mod conditions;
@@ -108,6 +109,6 @@ pub use task_state::{Actor, TaskState};
 pub use time::Timestamp;
 pub use timers::Timers;
 pub use volumes::{
-    backup, claim, generation, host_path, image_volume, local_snapshot, operation, replication,
-    seed, snapshot_choice, writer,
+    backup, backup_failure, claim, generation, host_path, image_volume, local_snapshot, operation,
+    replication, seed, snapshot_choice, writer,
 };

@@ -83,6 +83,9 @@ pub const WAITS_FOR_PORT: &str = "waiting for port ";
 /// Ends the status message of a task whose node has found every file as it was before the start.
 pub const KEPT_FILES: &str = "; it has changed no existing file";
 
+/// The status message of a drill's task that has passed a health check or the probes of its routes.
+pub const STARTED_WITH_PROOF: &str = "started and checked";
+
 /// Begins the error of a service whose change in a release was rejected.
 pub const CHANGE_REJECTED: &str = "the change was rejected";
 

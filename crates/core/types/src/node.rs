@@ -348,6 +348,9 @@ pub const OWN_AGENT_LABEL: &str = EngineLabel::Agent.key();
 /// certificate. It lets a node detect clock skew before it joins.
 pub const MANAGER_TIME_KEY: &str = "swarm-time";
 
+/// The metadata of a heartbeat that has the node's wall-clock time, in nanoseconds.
+pub const NODE_TIME_KEY: &str = "swarm-node-time";
+
 /// The text in an engine's error when the registry has the repository but not the tag.
 pub const UNKNOWN_TAG: &str = "manifest unknown";
 

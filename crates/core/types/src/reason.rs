@@ -94,6 +94,12 @@ impl TaskStatus {
         self.state == TaskState::Starting && prefixes.iter().any(|text| self.err.starts_with(text))
     }
 
+    /// Returns whether a task of a drill has passed a health check or the probes of its routes.
+    /// Nodes report that only as a message, and those of 0.6.0 never do.
+    pub fn has_proof_of_start(&self) -> bool {
+        self.message.starts_with(message::STARTED_WITH_PROOF)
+    }
+
     /// Returns whether the task keeps running although it fails its health check. Nodes report that
     /// only as a message.
     pub fn fails_health_check(&self) -> bool {

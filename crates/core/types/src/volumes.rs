@@ -2,6 +2,7 @@
 //! [`crate::csi`].
 
 pub mod backup;
+pub mod backup_failure;
 pub mod claim;
 pub mod generation;
 pub mod host_path;

@@ -9,7 +9,7 @@ use types::{Entropy, Meta, Operation, OperationId, Timestamp};
 use crate::controller::has_passed;
 use crate::due::RETRY_PAUSE;
 use crate::history::{History, Latest, Repository};
-use crate::schedule::{calendar, choose_manager};
+use crate::schedule::{calendar, choose_manager, next_due};
 
 /// Starts the check that has been due the longest, unless one is running. Checks run on a manager,
 /// which needs neither the volume nor its node, and supports them at this feature level.
@@ -78,7 +78,8 @@ pub(crate) fn next_check(
     let calendar = calendar(target.check_schedule()?, &target.time_zone).ok()?;
     if let Some(failed) = latest.failed_check.map(|failed| failed.meta.updated_at) {
         let retry = failed.plus(RETRY_PAUSE);
-        return Some(calendar.next_after(failed).map_or(retry, |scheduled| scheduled.min(retry)));
+        let scheduled = next_due(view, &calendar, failed);
+        return Some(scheduled.map_or(retry, |scheduled| scheduled.min(retry)));
     }
 
     let (volume, slot) = &repository.subject;
@@ -86,5 +87,5 @@ pub(crate) fn next_check(
     // Count from the end of the last check, so that a long one leaves a gap for backups.
     let checked_at = latest.check.map(|check| check.meta.updated_at);
     let since = checked_at.max(claimed_at).max(Some(target.meta.created_at));
-    calendar.next_after(since?)
+    next_due(view, &calendar, since?)
 }

@@ -18,7 +18,7 @@ pub struct LastBackup {
     pub slot: u64,
     /// Name of the target.
     pub target: String,
-    /// When it began.
+    /// When it began, by the wall clock.
     pub time: Timestamp,
     /// Whether it holds the output of a command, which cannot replace the volume's files.
     pub is_dump: bool,
@@ -78,7 +78,7 @@ impl<'a> Copies<'a> {
 
         for (repository, latest) in History::of(view).latest {
             let (_, slot) = repository.subject;
-            let success = latest.success.map(|backup| last_backup(backup, slot));
+            let success = latest.success.map(|backup| last_backup(view, backup, slot));
             copies.backups.entry(repository.subject).or_default().extend(success);
         }
 
@@ -114,7 +114,7 @@ impl<'a> Copies<'a> {
     /// ignored, because it belongs to an earlier volume with the same name.
     pub fn add_backup(&mut self, volume: &str, backup: LastBackup) {
         let claim = self.view.claim(volume, backup.slot);
-        if claim.is_some_and(|claim| claim.meta.created_at <= backup.time) {
+        if claim.is_some_and(|claim| self.view.wall_time(claim.meta.created_at) <= backup.time) {
             let subject = (volume.to_owned(), backup.slot);
             self.backups.entry(subject).or_default().push(backup);
         }
@@ -203,12 +203,12 @@ impl<'a> Copies<'a> {
     }
 }
 
-fn last_backup(operation: &Operation, slot: u64) -> LastBackup {
+fn last_backup(view: &State, operation: &Operation, slot: u64) -> LastBackup {
     let snapshot = operation.outcome.snapshots.first();
     LastBackup {
         slot,
         target: operation.target.clone(),
-        time: operation.meta.created_at,
+        time: view.wall_time(operation.meta.created_at),
         is_dump: matches!(
             operation.work,
             OperationKind::Backup { method: Method::Command { .. }, .. }

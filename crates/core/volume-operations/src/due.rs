@@ -18,7 +18,7 @@ use crate::history::{History, Latest};
 use crate::member_sets::{may_pause, member_using};
 use crate::moment::written_together;
 use crate::replicated::check_access;
-use crate::schedule::{Scheduled, Subject, choose_manager, jobs};
+use crate::schedule::{Scheduled, Subject, choose_manager, jobs, next_due};
 use crate::state_backups::due_after_changes;
 
 /// A scheduled backup or check that failed is tried again after this time.
@@ -230,7 +230,7 @@ fn next_run(
     schedule: &Scheduled<'_>,
     latest: Latest<'_>,
 ) -> Option<Timestamp> {
-    let scheduled_after = |time| schedule.calendar.next_after(time);
+    let scheduled_after = |time| next_due(view, &schedule.calendar, time);
     let earliest = |a: Option<Timestamp>, b: Option<Timestamp>| a.into_iter().chain(b).min();
 
     let due = match (latest.success, latest.failure) {

@@ -10,7 +10,7 @@ use types::{Operation, Timestamp};
 
 use crate::checks::next_check;
 use crate::history::{History, Latest, Repository};
-use crate::schedule::{Scheduled, Subject, jobs};
+use crate::schedule::{Scheduled, Subject, jobs, next_due};
 
 /// A backup is overdue if it has not succeeded this long after it was due.
 const OVERDUE_AFTER: Duration = Duration::from_secs(2 * 3_600);
@@ -83,8 +83,9 @@ impl Finding {
 }
 
 /// Returns the health of everything that has a backup schedule or was backed up, and of the
-/// data that the backups leave out.
-pub fn health(view: &State, now: Timestamp) -> Vec<BackupStatus> {
+/// data that the backups leave out. `wall` and the times in the result are those of the wall clock.
+pub fn health(view: &State, wall: Timestamp) -> Vec<BackupStatus> {
+    let now = view.cluster_time(wall);
     let history = History::of(view);
     let mut statuses = Vec::new();
 
@@ -128,7 +129,7 @@ fn evaluate(
         Timing::OnDemand | Timing::Invalid(_) => None,
     };
     let overdue_since = schedule
-        .and_then(|schedule| due_at(schedule, latest, running))
+        .and_then(|schedule| due_at(view, schedule, latest, running))
         .filter(|due| due.plus(OVERDUE_AFTER) <= now);
 
     // Only the most urgent problem is reported.
@@ -146,7 +147,7 @@ fn evaluate(
     let problem = finding.map(|finding| finding.about(&repository.subject));
 
     let Repository { subject: (volume, slot), target } = repository;
-    let began = |operation: &Operation| operation.meta.created_at;
+    let began = |operation: &Operation| view.wall_time(operation.meta.created_at);
     BackupStatus {
         volume,
         slot,
@@ -162,6 +163,7 @@ fn evaluate(
 /// Returns the time from which a backup counts as late. For a backup that is running, that is its
 /// start, because a new schedule has due times from before it was set.
 fn due_at(
+    view: &State,
     schedule: &Scheduled<'_>,
     latest: Latest<'_>,
     running: Option<&Operation>,
@@ -169,7 +171,7 @@ fn due_at(
     let backup = running.filter(|operation| matches!(operation.work, OperationKind::Backup { .. }));
     let since = latest.success.map_or(schedule.since, |success| success.meta.created_at);
     let started = backup.map(|backup| backup.meta.created_at);
-    started.or_else(|| schedule.calendar.next_after(since))
+    started.or_else(|| next_due(view, &schedule.calendar, since))
 }
 
 fn find_damage(latest: Latest<'_>) -> Option<Finding> {

@@ -54,6 +54,6 @@ pub use progress::{cancel, report};
 pub use recovery::{GROUP_VOLUMES_MAX, GroupState, Obstacle, Recovery, RecoveryGroup, Source};
 pub use request::{OperationRequest, RequestKind, RestoreRequest, start};
 pub use restore_group::{is_silent, separated_by};
-pub use schedule::{calendar, users_of};
+pub use schedule::{calendar, next_due, users_of};
 pub use settings::BackupSettings;
 pub use types::Refusal;

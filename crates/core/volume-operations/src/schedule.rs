@@ -78,6 +78,12 @@ pub fn calendar(cron: &str, time_zone: &str) -> Result<Calendar, String> {
     }
 }
 
+/// Returns the first due time after `time`. Both are cluster times, although the schedule follows
+/// the wall clock.
+pub fn next_due(view: &State, calendar: &Calendar, time: Timestamp) -> Option<Timestamp> {
+    calendar.next_after(view.wall_time(time)).map(|due| view.cluster_time(due))
+}
+
 /// Whether a service asks for backups.
 pub(crate) fn has_settings(service: &Service) -> bool {
     volume_claims::named_volumes(&service.spec).any(BackupSettings::are_given)

@@ -44,7 +44,8 @@ impl Clock {
     }
 }
 
-fn wall_clock() -> Timestamp {
+/// Returns the time of the wall clock.
+pub(crate) fn wall_clock() -> Timestamp {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     Timestamp::ZERO.plus(since_epoch.unwrap_or_default())
 }

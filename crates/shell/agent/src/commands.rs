@@ -227,12 +227,24 @@ impl CommandRunner {
         start_check::check(&*self.executor, session, &run).await?;
 
         let started = self.executor.start(&run).await?;
-        if let Some(traffic) = &self.traffic {
+        let prober = self.traffic.as_ref().filter(|traffic| traffic.has_probes(&run.task));
+        if let Some(traffic) = prober {
             ingress::wait_until_ready(&**traffic, &*self.executor, &run.task, &started.container)
                 .await?;
         }
 
-        Ok(CommandOutcome::Started(Started { container: started.container, ports: started.ports }))
+        // The leader cannot see the health check of an image, and a drill names what has none.
+        let has_proof = types::copies::is_copy(&run.task.service_spec)
+            && (prober.is_some() || self.has_health_check(run.task.id).await);
+        let executor::Started { container, ports } = started;
+        Ok(CommandOutcome::Started(Started { container, ports, has_proof }))
+    }
+
+    async fn has_health_check(&self, task: TaskId) -> bool {
+        match self.executor.engine() {
+            Some(engine) => engine.has_health_check(task).await,
+            None => false,
+        }
     }
 
     async fn stop(

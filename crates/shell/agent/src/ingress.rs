@@ -17,6 +17,9 @@ const STATUS_DELAY: Duration = Duration::from_secs(20);
 
 /// The ingress proxy, as the source of requests to the node's tasks.
 pub trait Traffic: Send + Sync + 'static {
+    /// Returns whether a task must pass [`Self::probe`] before it counts as running.
+    fn has_probes(&self, task: &Task) -> bool;
+
     /// Checks once whether a task is ready for requests. The error says what is awaited.
     fn probe<'a>(
         &'a self,
@@ -53,10 +56,6 @@ pub(crate) async fn wait_until_ready(
     task: &Task,
     container: &ContainerStatus,
 ) -> Result<(), ExecError> {
-    if task.service_spec.options.routes.is_empty() {
-        return Ok(());
-    }
-
     let started_at = Instant::now();
     let probes = async {
         while let Err(reason) = traffic.probe(task, container).await {

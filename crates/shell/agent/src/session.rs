@@ -11,9 +11,9 @@ use rpc::api::dispatcher_client::DispatcherClient;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Request, Status, Streaming};
 use types::EngineLabel;
-use types::node::NodeDescription;
+use types::node::{NODE_TIME_KEY, NodeDescription};
 use wire::api;
 
 use crate::connect::{ConnectError, SessionFacts};
@@ -352,7 +352,9 @@ impl Session<'_> {
 async fn send_heartbeats(mut client: Client, session: &str) -> Result<(), SessionError> {
     const CALL: &str = "a heartbeat";
     loop {
-        let request = api::HeartbeatRequest { session_id: session.to_owned() };
+        let mut request = Request::new(api::HeartbeatRequest { session_id: session.to_owned() });
+        request.metadata_mut().insert(NODE_TIME_KEY, crate::clock::wall_clock().0.into());
+
         let response = call_manager(CALL, client.heartbeat(request)).await?.into_inner();
         sleep(heartbeat_period(&response)).await;
     }

@@ -66,7 +66,9 @@ pub use diagnosis::{KernelSettings, PathProbe, probe_encrypted_paths, probe_path
 pub use dns::{SnapshotResolver, name_servers};
 pub use family::has_ipv6;
 pub use host::{address_of, interface_mtu, is_own_interface, outbound_mtu, routes};
-pub use listeners::{ContainerPort, follow_listeners, listens_only_on_loopback};
+pub use listeners::{
+    ContainerPort, connect_from_inside, follow_listeners, listens_only_on_loopback,
+};
 pub use namespace::CommandError;
 pub use plane::{LazyPlane, Plane};
 pub use plugin::{

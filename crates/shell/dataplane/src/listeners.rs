@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use types::service::Protocol;
 
-use crate::host::{LISTEN, UNCONNECTED, address_of};
+use crate::host::{LISTEN, UNCONNECTED, address_of, addresses};
 use crate::namespace::{CommandError, Namespace, Tool, on_own_thread};
 
 const TABLE: &str = "swarmd_listeners";
@@ -71,6 +71,29 @@ impl Listening {
 pub async fn listens_only_on_loopback(pid: i32, port: u16) -> bool {
     let sockets = on_own_thread(move || Ok(listening_sockets(pid, Protocol::Tcp))).await;
     Listening::at(&sockets.unwrap_or_default(), port) == Listening::OnLoopback
+}
+
+/// Connects to a TCP port of a container from within its network namespace. Like a client outside,
+/// it does not reach a server that listens only on loopback.
+pub async fn connect_from_inside(
+    pid: i32,
+    port: u16,
+    timeout: Duration,
+) -> Option<tokio::net::TcpStream> {
+    // A process that has ended may have left its ID to one of the host.
+    if namespace_id(&pid.to_string())? == namespace_id("self")? {
+        return None;
+    }
+
+    let connect = move || {
+        let own = addresses()?.into_iter().filter(|own| own.is_ipv4() && !own.is_loopback());
+        let mut sockets = own.map(|address| SocketAddr::new(address, port));
+        Ok(sockets.find_map(|socket| std::net::TcpStream::connect_timeout(&socket, timeout).ok()))
+    };
+    let stream = Namespace::of_process(pid).within(connect).await.ok()??;
+
+    stream.set_nonblocking(true).ok()?;
+    tokio::net::TcpStream::from_std(stream).ok()
 }
 
 /// Makes the ports of a container reach their servers. It returns when those that listen by now

@@ -61,7 +61,7 @@ impl Phase {
             _ => Self::Ended {
                 // A member that exits while it is unhealthy was not stopped for that.
                 exit: exit(inspect, if is_set_member(inspect) { None } else { health }, container),
-                has_check: !matches!(health, None | Some(Health::NONE | Health::EMPTY)),
+                has_check: has_health_check(inspect),
             },
         }
     }
@@ -90,6 +90,11 @@ impl Phase {
             Self::Ended { exit, .. } => FoundState::Exited(exit),
         }
     }
+}
+
+/// Returns whether the engine runs a health check for a container.
+pub(crate) fn has_health_check(inspect: &ContainerInspectResponse) -> bool {
+    !matches!(health(inspect), None | Some(Health::NONE | Health::EMPTY))
 }
 
 /// Returns whether a container is a member of a set.

@@ -277,6 +277,15 @@ impl EngineAccess for LazyDockerExecutor {
         self.connected.get()?.container_id(task)
     }
 
+    fn has_health_check(&self, task: TaskId) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            match self.connected.get() {
+                Some(docker) => docker.has_health_check(task).await,
+                None => false,
+            }
+        })
+    }
+
     fn has_kept_files(&self, task: TaskId) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             match self.connected.get() {

@@ -378,6 +378,10 @@ impl EngineAccess for DockerExecutor {
         self.lifecycle.tasks().get(task)?.container()
     }
 
+    fn has_health_check(&self, task: TaskId) -> BoxFuture<'_, bool> {
+        Box::pin(self.lifecycle.has_health_check(task))
+    }
+
     fn has_kept_files(&self, task: TaskId) -> BoxFuture<'_, bool> {
         Box::pin(self.lifecycle.has_kept_files(task))
     }

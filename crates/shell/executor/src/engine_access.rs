@@ -60,6 +60,9 @@ pub trait EngineAccess: Send + Sync {
     /// [`Order::CompareFiles`](types::assignment::Order::CompareFiles). A `false` is final.
     fn has_kept_files(&self, task: TaskId) -> BoxFuture<'_, bool>;
 
+    /// Returns whether a task has a health check, which may be that of its image.
+    fn has_health_check(&self, task: TaskId) -> BoxFuture<'_, bool>;
+
     /// Completes when the node's description may have changed, and should be refreshed at once.
     fn description_changed(&self) -> BoxFuture<'_, ()>;
 

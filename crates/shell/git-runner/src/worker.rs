@@ -144,7 +144,7 @@ impl Worker {
 
         // Most steps change nothing, and need not take the store's lock to find that out.
         let is_settled = {
-            let mut trial = Draft::new(&state, clock::now());
+            let mut trial = Draft::new(&state, state.cluster_time(clock::now()));
             git::settle(&mut trial, id).is_ok() && trial.is_empty()
         };
         drop(state);
@@ -198,7 +198,7 @@ impl Worker {
         let record = |draft: &mut Draft| git::record_check(draft, seen, &found);
         let source = store.write(record).await?;
         let heads = found.unwrap_or_default();
-        let Some(job) = git::next_job(&store.state(), &source, &heads, clock::now()) else {
+        let Some(job) = git::next_job(&store.state(), &source, &heads, store.now()) else {
             return Ok(false);
         };
         Box::pin(self.run_job(&source, &job, heads)).await.map(|()| true)
@@ -257,7 +257,7 @@ impl Worker {
                 Box::pin(remote::heads(&self.shared.runner.dir, seen)).await
             };
             let is_overtaken = |state: &State, source: &GitSource| {
-                git::is_overtaken(state, source, job, &heads, clock::now())
+                git::is_overtaken(state, source, job, &heads, state.cluster_time(clock::now()))
             };
 
             let found = tokio::select! {

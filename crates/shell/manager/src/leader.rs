@@ -8,6 +8,7 @@
 mod addresses;
 mod autoscaler;
 mod certificate_expiry;
+mod clock_lead;
 mod copies;
 mod down_nodes;
 mod feature_level;
@@ -28,6 +29,7 @@ use bytes::Bytes;
 use consensus::{Membership, Role};
 use leadership::stages::StageFactory;
 use leadership::{EndReason, LEADERSHIP_PAUSE, LeaderLifecycle, Leadership, LogStatus};
+use monitoring::clock_offsets::ClockOffsets;
 use raft_node::net::Addresses;
 use raft_node::{Disk, Handle, ProposeError, Status, Threads};
 use raft_store::quorum::Quorum;
@@ -40,6 +42,7 @@ use types::NodeId;
 use self::addresses::AddressRecorder;
 use self::autoscaler::Autoscaler;
 use self::certificate_expiry::CertificateExpiry;
+use self::clock_lead::ClockLeadRecorder;
 use self::down_nodes::DownNodeRemoval;
 use self::feature_level::FeatureLevel;
 use self::learners::LearnerPromotion;
@@ -168,7 +171,7 @@ impl Leader {
         let end = tokio::select! {
             () = wait_until_deposed(self.handle.status(), leadership) => Some(EndReason::Deposed),
             why = self.store.wait_for_refusal(leadership) => Some(EndReason::Refused(why)),
-            () = self.store.wait_until_clock_lags(leadership) => Some(EndReason::Behind),
+            () = self.wait_until_clock_lags(leadership) => Some(EndReason::Behind),
             ended = components.join_next() => Some(EndReason::Lost(match ended {
                 Some(Ok(name)) => name,
                 _ => "a part that panicked",
@@ -215,6 +218,10 @@ impl Leader {
         };
         self.spawn(components, addresses);
 
+        let node_clocks = self.dispatch.node_clocks.clone();
+        *node_clocks.offsets() = ClockOffsets::default();
+        self.spawn(components, ClockLeadRecorder { leadership, local_node: self.own, node_clocks });
+
         self.spawn(components, FeatureLevel::new(self.quorum.clone()));
         self.spawn(components, CertificateExpiry::default());
         self.spawn(components, RootRotation::new());
@@ -235,6 +242,17 @@ impl Leader {
         self.spawn(components, LearnerPromotion::new(self.handle.clone()));
         self.scaling.begin(self.store.clock(leadership));
         self.spawn(components, Autoscaler::new(self.scaling.clone(), self.usage.clone()));
+    }
+
+    /// Waits until the leadership's clock lags behind a wall clock that most nodes agree with. The
+    /// next leadership adopts that time for good.
+    async fn wait_until_clock_lags(&self, leadership: Leadership) {
+        loop {
+            self.store.wait_until_clock_lags(leadership).await;
+            if !self.dispatch.node_clocks.offsets().is_leader_wrong(self.own) {
+                return;
+            }
+        }
     }
 
     fn spawn(&self, components: &mut JoinSet<&'static str>, controller: impl Controller) {

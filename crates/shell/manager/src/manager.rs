@@ -139,7 +139,9 @@ impl Services {
             Authority::new(Arc::new(StoreHost(store.clone())), config.credentials.clone());
         let root_pem = config.root_pem.clone().into();
         let scaling = Arc::<Scaling>::default();
-        let observed = Arc::new(Observations::new(store.clone(), scaling.clone(), own));
+        let dispatch = dispatch_api(&config.origin);
+        let clocks = dispatch.node_clocks.clone();
+        let observed = Arc::new(Observations::new(store.clone(), scaling.clone(), clocks, own));
 
         Self {
             alerts: Alerts::new(store.clone(), quorum.clone(), observed.clone(), own),
@@ -147,7 +149,7 @@ impl Services {
             networks: NetworksApi::new(registry, store.clone(), control.clone()),
             cluster: ClusterApi::new(store.clone(), quorum.clone(), control.clone(), observed, own),
             control,
-            dispatch: dispatch_api(&config.origin),
+            dispatch,
             logs: LogBroker::new(store.clone()),
             raft: raft.with_forks(forks.clone()),
             membership: MembershipApi::new(store.clone(), quorum.clone(), forks),

@@ -41,6 +41,11 @@ impl MonotonicClock {
         Self { start, since: Instant::now() }
     }
 
+    /// Returns the time at which it started.
+    pub fn start(&self) -> Timestamp {
+        self.start
+    }
+
     /// Returns the current time.
     pub fn now(&self) -> Timestamp {
         self.start.plus(self.since.elapsed())

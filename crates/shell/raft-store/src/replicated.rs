@@ -224,6 +224,19 @@ impl ReplicatedStore {
         self.with_leadership(leadership, |l| l.clock)
     }
 
+    /// Returns the time of the wall clock that leaderships start from.
+    pub fn wall_time(&self) -> Timestamp {
+        (self.wall)()
+    }
+
+    /// Returns the cluster time that a write would get now. A follower can only estimate it.
+    pub fn now(&self) -> Timestamp {
+        match self.leadership().and_then(|leadership| self.clock(leadership)) {
+            Some(clock) => clock.now(),
+            None => self.state().cluster_time(self.wall_time()),
+        }
+    }
+
     /// Waits until the leadership's clock has been far behind the wall clock for some time.
     pub async fn wait_until_clock_lags(&self, leadership: Leadership) {
         let check = |l: &mut ActiveLeadership| l.core.is_behind(l.clock.now(), (self.wall)());

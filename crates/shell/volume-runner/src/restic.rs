@@ -54,6 +54,9 @@ const TAG_IMAGE: &str = "image=";
 const PROBE_RETRIES_MAX: usize = 4;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The maximum number of retries of any command against a target that is full or refuses the key.
+const FUTILE_RETRIES_MAX: usize = 5;
+
 /// How long an interrupted restic may take to remove its lock from the repository.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -453,7 +456,7 @@ async fn read_errors(
         }
 
         errors.read(&String::from_utf8_lossy(&line));
-        if errors.retries >= retries_max {
+        if errors.retries >= retries_max || errors.futile_retries >= FUTILE_RETRIES_MAX {
             gives_up.cancel();
         }
     }

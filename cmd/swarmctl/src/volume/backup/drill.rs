@@ -51,7 +51,15 @@ pub(super) async fn run(client: &Client, project: String, detach: bool) -> Resul
         "project {project} has started from backups that were taken {}; the restore took {}",
         human::ago(Timestamp(drill.backup_time_ns), human::now()),
         restore_time(&drill)
-    ))
+    ))?;
+
+    if !drill.unproven.is_empty() {
+        out::note_with_hints(&format!(
+            "warning: {}\nhint: add a `healthcheck` that queries the data",
+            drill.unproven
+        ));
+    }
+    Ok(())
 }
 
 async fn follow(client: &Client, mut drill: DrillStatus) -> Result<DrillStatus> {
@@ -117,6 +125,8 @@ pub(super) fn warn(drills: &[DrillStatus]) {
         } else if drill.verdict == Verdict::Skipped.name() {
             let why = &drill.message;
             out::note(&format!("warning: the drill of project {project} was skipped: {why}"));
+        } else if !drill.unproven.is_empty() {
+            out::note(&format!("note: in the drill of project {project}, {}", drill.unproven));
         }
     }
 }

@@ -393,7 +393,7 @@ fn describe_operation(state: &State, operation: &Operation) -> pb::OperationStat
         hostname: state.node_name(operation.node),
         phase: pb::OperationPhase::from(operation.phase).into(),
         outcome: Some((&outcome).into()),
-        created_at_ns: operation.meta.created_at.0,
+        created_at_ns: state.wall_time(operation.meta.created_at).0,
         other_ids: Vec::new(),
     }
 }

@@ -64,7 +64,7 @@ pub fn status(state: &State, group: &ReplicationGroup) -> pb::MirrorStatus {
         standby: spec.standby.map(|node| describe_copy(state, group, node, is_syncing)),
         percent: status.percent,
         verifying: spec.is_verifying,
-        verified_at_ns: if was_verified { group.verified_at.0 } else { 0 },
+        verified_at_ns: if was_verified { state.wall_time(group.verified_at).0 } else { 0 },
         differing_bytes: group.differing_bytes,
         destination_id: group.destination.map(|node| node.to_string()).unwrap_or_default(),
         can_fail_over: status.can_fail_over,

@@ -27,19 +27,25 @@ pub(crate) fn snapshots(state: &State, release: &Release) -> Vec<pb::ReleaseSnap
         let images: BTreeSet<_> = snapshot.images.values().map(|image| short_name(image)).collect();
         let required = super::required::is_required(state, release, &snapshot);
 
-        parts.extend(snapshot.parts.iter().map(|Part { operation, work }| pb::ReleaseSnapshot {
-            id: operation.id.to_string(),
-            hostname: state.node_name(operation.node),
-            volumes: work.volumes.keys().cloned().collect(),
-            captured_at_ns: work.captured_at.map_or(0, |time| time.0),
-            expires_at_ns: work.captured_at.map_or(0, |time| time.plus(LIFETIME).0),
-            bytes: operation.outcome.total_bytes,
-            is_ready: snapshot.is_in(Phase::Done),
-            error: snapshot.failure().map_or("", cause).to_owned(),
-            images: images.iter().cloned().collect(),
-            outside_release: work.is_outside_release,
-            required,
-            begun_at_ns: work.earlier_attempts.first().unwrap_or(&operation.meta.created_at).0,
+        parts.extend(snapshot.parts.iter().map(|Part { operation, work }| {
+            pb::ReleaseSnapshot {
+                id: operation.id.to_string(),
+                hostname: state.node_name(operation.node),
+                volumes: work.volumes.keys().cloned().collect(),
+                captured_at_ns: work.captured_at.map_or(0, |time| state.wall_time(time).0),
+                expires_at_ns: work
+                    .captured_at
+                    .map_or(0, |time| state.wall_time(time.plus(LIFETIME)).0),
+                bytes: operation.outcome.total_bytes,
+                is_ready: snapshot.is_in(Phase::Done),
+                error: snapshot.failure().map_or("", cause).to_owned(),
+                images: images.iter().cloned().collect(),
+                outside_release: work.is_outside_release,
+                required,
+                begun_at_ns: state
+                    .wall_time(*work.earlier_attempts.first().unwrap_or(&operation.meta.created_at))
+                    .0,
+            }
         }));
     }
     parts.sort_by_key(|part| (part.begun_at_ns, part.volumes.clone()));
@@ -57,7 +63,7 @@ pub(crate) fn restored_volumes(state: &State, release: &Release) -> Vec<pb::Rest
         .map(|restore| pb::RestoredVolume {
             volume: restore.volume.clone(),
             hostname: state.node_name(restore.node),
-            captured_at_ns: captured_at(restore).map_or(0, |time| time.0),
+            captured_at_ns: captured_at(restore).map_or(0, |time| state.wall_time(time).0),
             kept_volume: restore.outcome.previous.clone(),
             is_kept: has_newer_data(state, restore),
         })

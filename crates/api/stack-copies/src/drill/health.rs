@@ -7,7 +7,7 @@ use control_base::stacks::services_of;
 use types::access::Stack;
 use types::copies::{Drills, drill_prefix};
 use types::task::RestartCondition;
-use types::{Service, Task, TaskState, Timestamp};
+use types::{Service, Task, TaskState, Timestamp, failing_checks};
 
 use super::plan::{command_name, copy_name};
 
@@ -85,6 +85,30 @@ pub(super) fn of(state: &State, stack: &Stack, drills: &Drills) -> Health {
         Some((service, failures)) => Health::Waiting(describe(state, drills, service, failures)),
         None if is_settling => Health::Waiting("a service has not stayed up".to_owned()),
         None => Health::Good,
+    }
+}
+
+/// Describes the services of a healthy copy that have shown only that they keep running. Returns an
+/// empty text if there are none.
+pub(super) fn unproven(state: &State, stack: &Stack, drills: &Drills) -> String {
+    let lacks_proof = |service: &Service| {
+        let mut tasks = state.tasks().of_service(service.id);
+        matches!(condition(state, drills, service), Condition::RunningSince(_))
+            && !failing_checks::has_command(&service.spec)
+            && !tasks.any(|task| task.is_runnable() && task.status.has_proof_of_start())
+    };
+
+    let prefix = drill_prefix(&drills.parent, drills.latest.number);
+    let services = services_of(state, stack).filter(|service| lacks_proof(service));
+    let mut names: Vec<_> =
+        services.map(|service| service.name().trim_start_matches(&prefix)).collect();
+    names.sort_unstable();
+
+    let why = "no health check or route has shown that";
+    match names[..] {
+        [] => String::new(),
+        [name] => format!("service {name} is unproven: {why} it works"),
+        _ => format!("services {} are unproven: {why} they work", names.join(", ")),
     }
 }
 
@@ -188,7 +212,11 @@ fn describe_wait(state: &State, service: &Service) -> String {
     let Some(task) = state.tasks().of_service(service.id).find(|task| task.is_runnable()) else {
         return "has no task".to_owned();
     };
-    if task.status.state == TaskState::Running {
+    if task.status.fails_route_check() {
+        // The node words this error itself, and quotes only the port, the path and a status.
+        return format!("does not answer ({})", task.status.err);
+    }
+    if task.status.state == TaskState::Running && !task.status.fails_health_check() {
         return "still runs".to_owned();
     }
     format!("is not healthy{}", cause(task))

@@ -4,7 +4,7 @@
 //! of their own, and lose everything by which they could be reached. The rules for deployers then
 //! refuse whatever could still lead to a node or to another stack.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::{Record, State};
 use types::access::Stack;
@@ -12,7 +12,8 @@ use types::claim::{COPIES_LABEL, Copies};
 use types::container::{Healthcheck, Mount, MountKind, VolumeOptions};
 use types::copies::setting::SERVICE;
 use types::copies::{
-    DRILL_COMMAND_LABEL, DRILL_LABEL, NO_DRILL_LABEL, PARENT_LABEL, dns_label, drill_prefix,
+    DRILL_COMMAND_LABEL, DRILL_LABEL, NO_DRILL_LABEL, PARENT_LABEL, PROBES_LABEL, dns_label,
+    drill_prefix,
 };
 use types::naming::{RESOLVE_STARTING_LABEL, STACK_LABEL};
 use types::network::{ENCRYPTED_OPTION, NetworkAttachmentConfig, OVERLAY};
@@ -189,6 +190,9 @@ impl Planner<'_> {
         }
 
         self.check_confined(original, &spec)?;
+        if let Some(probes) = probes(from) {
+            spec.annotations.labels.insert(PROBES_LABEL.to_owned(), probes);
+        }
         Ok(spec)
     }
 
@@ -354,10 +358,18 @@ impl Planner<'_> {
     }
 }
 
+/// Returns the value of [`PROBES_LABEL`] for the copy of a service, if routes lead to its tasks.
+fn probes(original: &ServiceSpec) -> Option<String> {
+    let routes = original.options.routes.values().filter(|route| route.has_tasks());
+    let lines: BTreeSet<_> = routes.map(|route| route.for_node().to_string()).collect();
+    (!lines.is_empty()).then(|| Vec::from_iter(lines).join("\n"))
+}
+
 /// Turns the copy of a service into a job that runs a shell command once, beside that service.
 fn to_command(mut spec: ServiceSpec, name: String, line: &str, sources: &Sources) -> ServiceSpec {
     let service = std::mem::replace(&mut spec.annotations.name, name);
     spec.mode = ONE_RUN;
+    spec.annotations.labels.remove(PROBES_LABEL);
     spec.options = ServiceOptions::default();
     spec.task.restart =
         Some(RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() });

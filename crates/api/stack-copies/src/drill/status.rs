@@ -41,11 +41,12 @@ pub(super) fn of(state: &State, project: &str) -> pb::DrillStatus {
         phase: latest.phase.name().to_owned(),
         verdict: latest.verdict.map(Verdict::name).unwrap_or_default().to_owned(),
         message: latest.message,
-        started_at_ns: latest.started_at.0,
-        last_pass_ns: pass.started_at.0,
+        started_at_ns: state.wall_time(latest.started_at).0,
+        last_pass_ns: state.wall_time(pass.started_at).0,
         restore_millis: u64::try_from(pass.restore_time.as_millis()).unwrap_or(u64::MAX),
         backup_time_ns: pass.backup_time.0,
         failure: failure.unwrap_or_default(),
+        unproven: pass.message,
         volumes: volumes(state, project).into_iter().collect(),
     }
 }

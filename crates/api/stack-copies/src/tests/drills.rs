@@ -1,12 +1,18 @@
 //! Drills, and what they leave alone.
 
+use std::time::Duration;
+
 use access::Principal;
 use cluster_state::Action;
-use test_cluster::Behaviour;
-use types::container::Mount;
-use types::copies::{DRILL_COMMAND_LABEL, DRILL_LABEL, NO_DRILL_LABEL, NO_ROOM, is_copy};
+use test_cluster::{Behaviour, Timing};
+use types::clock::ClockLead;
+use types::container::{Healthcheck, Mount};
+use types::copies::{
+    DRILL_COMMAND_LABEL, DRILL_LABEL, NO_DRILL_LABEL, NO_ROOM, drill_probes, is_copy,
+};
+use types::message::{STARTED_WITH_PROOF, UNHEALTHY, WAITS_FOR_PORT};
 use types::task::{RestartCondition, RestartPolicy};
-use types::{NodeState, ServiceSpec, TaskState, backup, image_volume};
+use types::{Cluster, NodeState, ServiceSpec, TaskState, TaskStatus, backup, image_volume};
 use wire::swarm::v1 as pb;
 
 use super::{World, reserving, spec};
@@ -28,6 +34,15 @@ impl World {
             test_cluster::status_report(&task, TaskState::Complete, None, self.cluster.now);
         self.cluster.act(report).unwrap();
         self.run(1);
+    }
+
+    /// Reports a change of the status of a service's task.
+    fn report(&mut self, service: &str, change: impl FnOnce(&mut TaskStatus)) {
+        let id = self.cluster.service(service).unwrap().id;
+        let task = self.state().tasks().of_service(id).next().unwrap().clone();
+        let mut status = Box::new(task.status.clone());
+        change(&mut status);
+        self.cluster.act(Action::Report { task: task.id, status }).unwrap();
     }
 
     fn start_drill(&mut self) -> Result<pb::DrillStatus, String> {
@@ -280,6 +295,7 @@ fn a_drill_passes_although_every_step_has_another_leader() {
 fn a_project_that_was_removed_and_deployed_again_can_be_drilled() {
     let mut world = World::new();
     world.whole_drill();
+    world.whole_drill();
 
     let id = world.cluster.service("shop_db").unwrap().id;
     world.cluster.act(Action::Remove(cluster_state::Key::Service(id))).unwrap();
@@ -287,7 +303,109 @@ fn a_project_that_was_removed_and_deployed_again_can_be_drilled() {
     assert!(world.state().stack("drill-shop").is_none());
 
     world.create(spec("shop", "db", "shop_data"));
-    assert_eq!(world.whole_drill().verdict, "passed");
+    for number in 1..=2 {
+        let drill = world.whole_drill();
+        assert_eq!((drill.number, drill.verdict.as_str()), (number, "passed"));
+    }
+}
+
+#[test]
+fn an_unhealthy_task_does_not_pass() {
+    let mut world = World::new();
+    world.label(DRILL_LABEL, "timeout=20");
+    world.start_drill().unwrap();
+    world.run_until_phase("starting");
+    world.run(2);
+
+    // Its replacement would be healthy, and must not decide the drill.
+    world.cluster.agents.set_behaviour("db:1", Behaviour::Slow);
+    let error = format!("{UNHEALTHY}: password hunter2");
+    world.report("drill-shop_1-db", |status| status.err = error.into());
+    world.run(12);
+    assert!(world.is_running("drill-shop_1-db"), "the leader has kept the unhealthy task");
+
+    let drill = world.run_until_phase("ended");
+    assert_eq!(drill.verdict, "failed", "{drill:?}");
+    assert!(drill.failure.contains(UNHEALTHY) && !drill.failure.contains("hunter2"), "{drill:?}");
+}
+
+#[test]
+fn a_copy_must_answer_the_routes_of_its_original_without_having_them() {
+    let mut world = World::new();
+    world.label(DRILL_LABEL, "timeout=20");
+    let mut web = spec("shop", "web", "");
+    let route = "shop.example.com:3000,check=/ready".parse().unwrap();
+    web.options.routes.insert("site".to_owned(), route);
+    web.annotations.labels.insert(DRILL_COMMAND_LABEL.into(), "true".into());
+    world.create(web);
+
+    world.start_drill().unwrap();
+    world.run_until_phase("checking");
+    let copy = &world.cluster.service("drill-shop_1-web").unwrap().spec;
+    let [probe] = &drill_probes(copy)[..] else { panic!("{copy:?}") };
+    assert_eq!((probe.port, probe.check.as_deref()), (3000, Some("/ready")));
+    assert!(copy.options.routes.is_empty());
+    assert_eq!(drill_probes(&world.cluster.service("drill-shop_1-x_command").unwrap().spec), []);
+    world.run_until_phase("ended");
+
+    let never_starts = Timing { start: Duration::from_secs(3_600), ..Timing::default() };
+    world.cluster.agents.set_timing("web:1", never_starts);
+    world.start_drill().unwrap();
+    world.run_until_phase("starting");
+    world.run(2);
+    world.report("drill-shop_2-web", |status| {
+        status.state = TaskState::Starting;
+        status.err = format!("{WAITS_FOR_PORT}3000").into();
+    });
+
+    let failure = world.run_until_phase("ended").failure;
+    let expected = "after 20 s, service web does not answer (waiting for port 3000)";
+    assert!(failure.starts_with(expected), "{failure}");
+}
+
+#[test]
+fn a_pass_names_the_services_that_have_only_kept_running() {
+    let mut world = World::new();
+    let mut checked = spec("shop", "checked", "");
+    let test = vec!["CMD".to_owned(), "true".to_owned()];
+    checked.task.container_mut().unwrap().healthcheck =
+        Some(Healthcheck { test, ..Healthcheck::default() });
+    world.create(checked);
+    world.create(spec("shop", "probed", ""));
+    world.create(spec("shop", "worker", ""));
+
+    world.start_drill().unwrap();
+    world.run_until_phase("starting");
+    world.run(2);
+    world.report("drill-shop_1-probed", |status| status.message = STARTED_WITH_PROOF.into());
+
+    let drill = world.run_until_phase("ended");
+    assert_eq!((drill.verdict.as_str(), drill.failure.as_str()), ("passed", ""));
+    assert!(drill.unproven.starts_with("services db, worker are unproven"), "{drill:?}");
+}
+
+#[test]
+fn schedules_and_dates_follow_the_wall_clock_while_cluster_time_is_ahead() {
+    let mut world = World::new();
+    let lead = Duration::from_secs(50 * 3_600);
+    let now = world.cluster.now;
+    let period = ClockLead { since: super::NOW.minus(lead), measured_at: now, lead };
+    let cluster = Cluster::clone(world.state().cluster().unwrap());
+    world.cluster.update(Cluster { clock_leads: vec![period], ..cluster }).unwrap();
+
+    // The wall clock shows 06:00.
+    let target = types::Target::clone(world.state().target("offsite").unwrap());
+    let cron = "1 6 * * *".to_owned();
+    world.cluster.update(types::Target { cron, has_cluster_state: true, ..target }).unwrap();
+    world.label(DRILL_LABEL, "cron=2 6 * * *");
+    world.run(180);
+
+    let minute_of = |nanos| types::Timestamp(nanos).to_string()[..16].to_owned();
+    assert_eq!(minute_of(world.drill().last_pass_ns), "2027-01-13T06:02");
+    assert_eq!(minute_of(world.drill().backup_time_ns), "2027-01-13T06:00");
+    let backups = control::volume::backup::health(world.state(), world.cluster.now.minus(lead));
+    let of_state = backups.iter().find(|backup| backup.volume.is_empty()).unwrap();
+    assert_eq!(minute_of(of_state.last_success_ns), "2027-01-13T06:01");
 }
 
 #[test]

@@ -241,6 +241,7 @@ impl TryFrom<api::Cluster> for Cluster {
             traffic_encryption: types::data_path::TrafficEncryption::Off,
             kept_logs: types::kept_logs::KeptLogs::default(),
             mutes: Vec::new(),
+            clock_leads: Vec::new(),
             traffic_key_generation: 0,
             feature_level: 0,
             volume_policy: types::claim::VolumePolicy::default(),

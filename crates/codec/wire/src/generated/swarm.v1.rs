@@ -1193,6 +1193,9 @@ pub struct ClusterRecord {
     pub log_keepers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "1270")]
     pub mutes: ::prost::alloc::vec::Vec<MuteRecord>,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "1600")]
+    pub clock_leads: ::prost::alloc::vec::Vec<ClockLeadRecord>,
     /// How often the cluster state was restored or forced.
     #[prost(uint64, tag = "230")]
     pub recoveries: u64,
@@ -1211,6 +1214,16 @@ pub struct ClusterRecord {
     /// Raising it has every node rotate its WireGuard key.
     #[prost(uint64, tag = "111")]
     pub traffic_key_generation: u64,
+}
+/// How far cluster time was ahead of the wall clock in one period. Both times are cluster times.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClockLeadRecord {
+    #[prost(fixed64, tag = "1")]
+    pub since_ns: u64,
+    #[prost(fixed64, tag = "2")]
+    pub measured_at_ns: u64,
+    #[prost(uint64, tag = "3")]
+    pub lead_nanos: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MetaRecord {
@@ -4227,6 +4240,9 @@ pub struct DrillStatus {
     /// The volumes of the project.
     #[prost(string, repeated, tag = "12")]
     pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What the last drill that passed could not prove; empty if every service was checked.
+    #[prost(string, tag = "1600")]
+    pub unproven: ::prost::alloc::string::String,
 }
 /// What is absent stays as it is.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

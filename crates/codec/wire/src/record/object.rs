@@ -145,6 +145,7 @@ fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
     v1::ClusterRecord {
         cluster: Some(cluster.into()),
         mutes: cluster.mutes.iter().map(access::mute).collect(),
+        clock_leads: cluster.clock_leads.iter().map(clock_lead).collect(),
         keep_logs_secs: cluster.kept_logs.age.as_secs(),
         keep_logs_bytes: cluster.kept_logs.bytes,
         log_keepers: cluster.kept_logs.keepers.iter().map(ToString::to_string).collect(),
@@ -160,6 +161,22 @@ fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
     }
 }
 
+fn clock_lead(period: &types::clock::ClockLead) -> v1::ClockLeadRecord {
+    v1::ClockLeadRecord {
+        since_ns: period.since.0,
+        measured_at_ns: period.measured_at.0,
+        lead_nanos: u64::try_from(period.lead.as_nanos()).unwrap_or(u64::MAX),
+    }
+}
+
+fn read_clock_lead(record: &v1::ClockLeadRecord) -> types::clock::ClockLead {
+    types::clock::ClockLead {
+        since: types::Timestamp(record.since_ns),
+        measured_at: types::Timestamp(record.measured_at_ns),
+        lead: std::time::Duration::from_nanos(record.lead_nanos),
+    }
+}
+
 fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
     let cluster = record.cluster.ok_or(RecordError::Unknown("cluster"))?;
     let policy = v1::VolumePolicy::try_from(record.volume_policy);
@@ -169,6 +186,7 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
     let keeper = |id: &String| id.parse().map_err(|_| RecordError::Unknown("log_keepers"));
     Ok(Cluster {
         mutes: record.mutes.iter().map(access::read_mute).collect(),
+        clock_leads: record.clock_leads.iter().map(read_clock_lead).collect(),
         kept_logs: types::kept_logs::KeptLogs {
             age: std::time::Duration::from_secs(record.keep_logs_secs),
             bytes: record.keep_logs_bytes,

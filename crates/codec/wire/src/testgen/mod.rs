@@ -198,6 +198,7 @@ impl Gen {
             traffic_encryption: types::data_path::TrafficEncryption::Off,
             kept_logs: types::kept_logs::KeptLogs::default(),
             mutes: Vec::new(),
+            clock_leads: Vec::new(),
             traffic_key_generation: 0,
         }
     }

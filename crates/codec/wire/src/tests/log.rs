@@ -35,6 +35,11 @@ fn object(g: &mut Gen) -> Object {
                 until: types::Timestamp(7),
                 is_critical: true,
             }];
+            cluster.clock_leads = vec![types::clock::ClockLead {
+                since: types::Timestamp(g.number()),
+                measured_at: types::Timestamp(g.number()),
+                lead: week,
+            }];
             cluster.kept_logs = types::kept_logs::KeptLogs {
                 age: week,
                 bytes: g.pick(&[0, 1 << 30]),

@@ -389,6 +389,7 @@ fn started() -> CommandOutcome {
     CommandOutcome::Started(Started {
         container: ContainerStatus { container_id: "c".into(), pid: 1, exit_code: 0 },
         ports: Vec::new(),
+        has_proof: false,
     })
 }
 

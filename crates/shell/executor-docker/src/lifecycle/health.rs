@@ -7,6 +7,12 @@ use super::{Lifecycle, OUTAGE_RECHECK_INTERVAL, RECHECK_INTERVAL, wait_for_chang
 use crate::inspect::{self, Phase};
 
 impl Lifecycle {
+    /// Implements [`executor::EngineAccess::has_health_check`].
+    pub(crate) async fn has_health_check(&self, task: TaskId) -> bool {
+        let inspected = self.inspect_task(task).await;
+        inspected.is_ok_and(|(_, container)| inspect::has_health_check(&container))
+    }
+
     /// Implements [`executor::Executor::health_changed`].
     pub(crate) async fn health_changed(&self, task: TaskId, was_failing: bool) -> Health {
         let entry = self.tasks.entry(task);

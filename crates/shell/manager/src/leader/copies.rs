@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Change, Draft, State};
+use raft_store::ReplicatedStore;
 use raft_store::entropy::SystemEntropy;
-use raft_store::{ReplicatedStore, clock};
 use types::copies::DRILL_LABEL;
 
 use crate::controller::{Controller, Next};
@@ -34,7 +34,7 @@ impl Controller for StackCopies {
 
             // Most passes change nothing, and need not take the store's lock to find that out.
             let is_due = {
-                let mut trial = Draft::new(&state, clock::now());
+                let mut trial = Draft::new(&state, store.now());
                 advance(&mut trial).is_err() || !trial.is_empty()
             };
             if is_due && let Err(error) = store.write(advance).await {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Change, Draft, State};
+use raft_store::ReplicatedStore;
 use raft_store::quorum::Quorum;
-use raft_store::{ReplicatedStore, clock};
 
 use crate::controller::{Controller, Next};
 
@@ -29,7 +29,7 @@ impl Controller for RebootQueue {
         // Most passes change nothing, and need not take the store's lock to find that out.
         let advance = |draft: &mut Draft| reboots::advance(draft, &self.quorum.members());
         let is_due = {
-            let mut trial = Draft::new(&state, clock::now());
+            let mut trial = Draft::new(&state, store.now());
             advance(&mut trial).is_err() || !trial.is_empty()
         };
         if is_due {

@@ -16,7 +16,11 @@ impl rpc::v1::member_sets_server::MemberSets for MemberSetsApi {
         request: Request<pb::ListDrainWaitsRequest>,
     ) -> Result<Response<pb::ListDrainWaitsResponse>, Status> {
         let state = self.0.read().await?;
-        Ok(Response::new(member_sets::drain_waits(&state, request.get_ref(), clock::now())))
+        Ok(Response::new(member_sets::drain_waits(
+            &state,
+            request.get_ref(),
+            state.cluster_time(clock::now()),
+        )))
     }
 
     async fn set_override(

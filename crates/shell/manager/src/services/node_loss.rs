@@ -68,8 +68,10 @@ impl rpc::v1::node_loss_server::NodeLoss for NodeLossApi {
             return Ok(Response::new(known.response.clone()));
         }
 
-        let response =
-            blocking(|| what_if::predict(&state, &managers, &request, clock::now())).or_status()?;
+        let response = blocking(|| {
+            what_if::predict(&state, &managers, &request, state.cluster_time(clock::now()))
+        })
+        .or_status()?;
         *latest = Some(Prediction { state: key, managers, request, response: response.clone() });
         Ok(Response::new(response))
     }

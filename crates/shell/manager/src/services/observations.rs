@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
+use cluster_state::State;
 use monitoring::clock_jumps::ClockJumps;
+use monitoring::clock_offsets::{self, ClockOffsets};
 use monitoring::observed;
 use raft_store::ReplicatedStore;
 use types::NodeId;
@@ -25,6 +27,16 @@ pub struct UserPorts {
     pub failed: Option<(SocketAddr, String)>,
 }
 
+/// The clocks of the nodes, which the dispatcher learns from their heartbeats.
+#[derive(Clone, Default)]
+pub(crate) struct NodeClocks(Arc<Mutex<ClockOffsets>>);
+
+impl NodeClocks {
+    pub(crate) fn offsets(&self) -> MutexGuard<'_, ClockOffsets> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// The observations of one manager.
 pub struct Observations {
     store: Arc<ReplicatedStore>,
@@ -33,11 +45,17 @@ pub struct Observations {
     node_id: NodeId,
     started: Instant,
     clock_jumps: Mutex<ClockJumps>,
+    node_clocks: NodeClocks,
     user_ports: Mutex<UserPorts>,
 }
 
 impl Observations {
-    pub(crate) fn new(store: Arc<ReplicatedStore>, scaling: Arc<Scaling>, node_id: NodeId) -> Self {
+    pub(crate) fn new(
+        store: Arc<ReplicatedStore>,
+        scaling: Arc<Scaling>,
+        node_clocks: NodeClocks,
+        node_id: NodeId,
+    ) -> Self {
         Self {
             store,
             scaling,
@@ -45,6 +63,7 @@ impl Observations {
             node_id,
             started: Instant::now(),
             clock_jumps: Mutex::default(),
+            node_clocks,
             user_ports: Mutex::default(),
         }
     }
@@ -75,6 +94,14 @@ impl Observations {
         ports.open.iter().map(ToString::to_string).collect()
     }
 
+    /// Returns the clocks that are off, which only the leader knows.
+    fn clock_offsets(&self, state: &State) -> Vec<pb::Problem> {
+        let mut problems = self.node_clocks.offsets().problems(state, self.node_id);
+        let lead = self.store.now().since(self.store.wall_time());
+        problems.extend(clock_offsets::unrecorded_lead(state, lead));
+        problems
+    }
+
     pub(crate) fn problems(&self) -> Vec<pb::Problem> {
         let state = self.store.state();
         let failed = self.user_ports().failed.clone();
@@ -84,10 +111,12 @@ impl Observations {
         // A former leader still has the statistics of its leadership.
         let is_leader = self.store.leadership().is_some();
         let failing = if is_leader { self.scaling.failing_routes() } else { Vec::new() };
+        let offsets = if is_leader { self.clock_offsets(&state) } else { Vec::new() };
         let routes = failing.iter().filter_map(|route| observed::route(&state, route));
         let history = self.history.get().map(|storage| storage.problems(&state, self.node_id));
         port.into_iter()
             .chain(clock)
+            .chain(offsets)
             .chain(history.unwrap_or_default())
             .chain(routes.take(ROUTES_MAX))
             .collect()

@@ -20,9 +20,19 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// Connects to the route's port, and requests its check path if it has one. The error describes
 /// what is not ready.
 pub(super) async fn probe(address: IpAddr, route: &Route) -> Result<(), String> {
+    let connected = timeout(PROBE_TIMEOUT, TcpStream::connect((address, route.port))).await;
+    check_connection(connected.ok().and_then(Result::ok), route).await
+}
+
+/// Like [`probe`], for a container that its node cannot reach.
+pub(super) async fn probe_from_inside(pid: i32, route: &Route) -> Result<(), String> {
+    let stream = dataplane::connect_from_inside(pid, route.port, PROBE_TIMEOUT).await;
+    check_connection(stream, route).await
+}
+
+async fn check_connection(stream: Option<TcpStream>, route: &Route) -> Result<(), String> {
     let port = route.port;
-    let connected = timeout(PROBE_TIMEOUT, TcpStream::connect((address, port))).await;
-    let Ok(Ok(stream)) = connected else {
+    let Some(stream) = stream else {
         return Err(format!("{WAITS_FOR_PORT}{port} to accept connections on all addresses"));
     };
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use executor::{BoxFuture, Executor};
 use ingress_routes::Table;
 use tokio::time::sleep;
+use types::route::Route;
 use types::task::ContainerStatus;
 use types::{Task, TaskId};
 
@@ -23,6 +24,8 @@ pub(crate) struct Tasks {
     /// The traffic statistics of the proxies.
     pub(crate) traffic: Arc<super::Traffic>,
     are_containers: bool,
+    /// Whether the tasks run on this machine.
+    are_local: bool,
     inner: Mutex<Inner>,
 }
 
@@ -39,6 +42,7 @@ impl Tasks {
             dir: super::dir(worker_dir),
             traffic: Arc::default(),
             are_containers: executor.name() == "docker",
+            are_local: executor.is_local(),
             inner: Mutex::default(),
         })
     }
@@ -65,6 +69,16 @@ impl Tasks {
             dataplane::address_of(pid).await.map(IpAddr::from)
         } else {
             Some(Ipv4Addr::LOCALHOST.into())
+        }
+    }
+
+    /// Returns the routes that the task of a drill must answer. A host process shares its ports
+    /// with production, whose answers would prove nothing.
+    fn drill_probes(&self, task: &Task) -> Vec<Route> {
+        if self.are_containers && self.are_local {
+            types::copies::drill_probes(&task.service_spec)
+        } else {
+            Vec::new()
         }
     }
 
@@ -102,6 +116,10 @@ impl agent::Traffic for Tasks {
         self.traffic.history.log.clone()
     }
 
+    fn has_probes(&self, task: &Task) -> bool {
+        !task.service_spec.options.routes.is_empty() || !self.drill_probes(task).is_empty()
+    }
+
     fn probe<'a>(
         &'a self,
         task: &'a Task,
@@ -117,6 +135,10 @@ impl agent::Traffic for Tasks {
                     .await
                     .ok_or("waiting for an address that its node can reach")?;
                 readiness::probe(address, route).await?;
+            }
+
+            for route in self.drill_probes(task) {
+                readiness::probe_from_inside(container.pid, &route).await?;
             }
             Ok(())
         })

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use serde_json::Value;
+use types::backup_failure::FailureCause;
 
 use crate::error::Error;
 
@@ -37,6 +38,8 @@ pub(super) struct Diagnostics {
     pub(super) lines: VecDeque<String>,
     /// How often restic has repeated a request.
     pub(super) retries: usize,
+    /// How many of those retries cannot succeed, as on a full bucket or with a revoked key.
+    pub(super) futile_retries: usize,
     /// Whether a check has found damage.
     pub(super) has_damage: bool,
     /// Whether some data could be read, but was wrong.
@@ -62,6 +65,9 @@ impl Diagnostics {
         let retried = line.split_once("retrying after ");
         self.retries += usize::from(retried.is_some());
         let cause = retried.and_then(|(_, rest)| rest.split_once(": "));
+        let kind = cause.and_then(|(_, cause)| FailureCause::of(cause));
+        self.futile_retries += usize::from(kind.is_some_and(FailureCause::needs_operator));
+
         let text = cause
             .map_or(line, |(_, cause)| cause)
             .trim_start_matches("Fatal: ")
@@ -150,6 +156,13 @@ mod tests {
         let retry = |wait| format!("Stat(<config/>) returned error, retrying after {wait}s: down");
         let found = read(&[&retry(1), &retry(2)]);
         assert_eq!((found.retries, found.text()), (2, "down".to_owned()));
+    }
+
+    #[test]
+    fn only_retries_that_need_an_operator_are_futile() {
+        let retry = |cause| format!("Save(<data/4f>) returned error, retrying after 1s: {cause}");
+        let found = read(&[&retry("Bucket quota exceeded"), &retry("connection reset by peer")]);
+        assert_eq!((found.retries, found.futile_retries), (2, 1));
     }
 
     #[test]

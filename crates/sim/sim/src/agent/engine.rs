@@ -298,7 +298,11 @@ fn container(id: TaskId, exit_code: i32) -> ContainerStatus {
 }
 
 fn started(id: TaskId) -> CommandOutcome {
-    CommandOutcome::Started(Started { container: container(id, 0), ports: Vec::new() })
+    CommandOutcome::Started(Started {
+        container: container(id, 0),
+        ports: Vec::new(),
+        has_proof: false,
+    })
 }
 
 fn ended(id: TaskId, code: i32) -> CommandOutcome {

@@ -43,6 +43,8 @@ use wire::api;
 
 use streams::Streams;
 
+use crate::services::observations::NodeClocks;
+
 /// The capacity of the call queue. Calls take microseconds, and a full queue blocks callers.
 const CALLS_QUEUE: usize = 1_024;
 
@@ -92,6 +94,8 @@ pub struct DispatchApi {
     calls: Arc<RwLock<Option<mpsc::Sender<Command>>>>,
     /// When this manager was started from a backup or by force, if it was.
     recovered_at: Option<Instant>,
+    /// The clocks that nodes have reported during this leadership.
+    pub(crate) node_clocks: NodeClocks,
 }
 
 impl DispatchApi {

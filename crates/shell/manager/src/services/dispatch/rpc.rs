@@ -11,9 +11,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use transport::Caller;
-use types::node::{ABSENCE_LEFT, ABSENCE_OVER, ABSENCE_TASKS_RUN, NodeDescription};
+use types::node::{ABSENCE_LEFT, ABSENCE_OVER, ABSENCE_TASKS_RUN, NODE_TIME_KEY, NodeDescription};
 use types::service::PortConfig;
-use types::{TaskId, TaskStatus};
+use types::{TaskId, TaskStatus, Timestamp};
 use wire::api;
 
 use super::{Command, DispatchApi, Reply, convert};
@@ -22,6 +22,11 @@ use super::{Command, DispatchApi, Reply, convert};
 fn caller_ip<T>(request: &Request<T>) -> Result<String, Status> {
     let addr = Caller::of(request)?.remote_addr;
     Ok(addr.map(|addr| addr.ip().to_string()).unwrap_or_default())
+}
+
+/// Returns the time of the agent's wall clock. Stock engines and agents of 0.6.0 send none.
+fn reported_time<T>(request: &Request<T>) -> Option<Timestamp> {
+    request.metadata().get(NODE_TIME_KEY)?.to_str().ok()?.parse().ok().map(Timestamp)
 }
 
 impl DispatchApi {
@@ -155,6 +160,9 @@ impl Dispatcher for DispatchApi {
         request: Request<api::HeartbeatRequest>,
     ) -> Result<Response<api::HeartbeatResponse>, Status> {
         let node = Caller::of(&request)?.node_id()?;
+        if let Some(reported) = reported_time(&request) {
+            self.node_clocks.offsets().record(node, reported, raft_store::clock::now());
+        }
         let session = request.into_inner().session_id;
 
         // A node without a session sends a marker in place of the session ID.
