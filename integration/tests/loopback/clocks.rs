@@ -77,6 +77,66 @@ fn a_manager_does_not_start_again_with_a_clock_that_the_others_contradict() -> a
     cluster.wait_voters(0, 3)
 }
 
+#[test]
+#[ignore = "soak: waits for several heartbeats"]
+fn a_clock_that_is_minutes_off_is_a_problem_on_a_worker_and_on_the_leader() -> anyhow::Result<()> {
+    let Some(clock) = faketime()? else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 2)?;
+    for node in [0, 2] {
+        cluster.stop(node)?;
+        clock.set(&mut cluster, node, "+0")?;
+        cluster.resume(node)?;
+    }
+
+    for (node, offset, expected) in [
+        (2, "-10m", "the clock of node n3 is 10 minutes behind"),
+        (0, "+2d", "the clock of node n1 is 2 days ahead of"),
+    ] {
+        let offsets = |cluster: &Cluster| -> anyhow::Result<Vec<String>> {
+            let listed = cluster.ctl_ok(0, &["alert", "ls", "--format", "json"])?;
+            Ok(listed.lines().filter(|row| row.contains("clock-offset")).map(Into::into).collect())
+        };
+
+        cluster.set_clock_offset(node, offset)?;
+        cluster.wait(expected, SOON, |cluster| {
+            Ok(matches!(&offsets(cluster)?[..], [only] if only.contains(expected)).then_some(()))
+        })?;
+        cluster.set_clock_offset(node, "+0")?;
+        cluster.wait("the problem to end", SOON, |cluster| {
+            Ok(offsets(cluster)?.is_empty().then_some(()))
+        })?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: waits until the leader has measured its clock"]
+fn ages_are_true_after_a_leader_was_two_days_ahead() -> anyhow::Result<()> {
+    let Some(clock) = faketime()? else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    for (offset, variable) in [("+0", "BEFORE=1"), ("+2d", "DURING=1"), ("+0", "AFTER=1")] {
+        cluster.stop(0)?;
+        clock.set(&mut cluster, 0, offset)?;
+        cluster.resume(0)?;
+        cluster.wait("a variable to be stored", SOON, |cluster| {
+            cluster.ctl_ok(0, &["compose", "-p", "shop", "env", "set", variable]).map(Some)
+        })?;
+    }
+
+    cluster.wait("three true ages", 3 * SOON, |cluster| {
+        let listed = cluster.ctl_ok(0, &["compose", "-p", "shop", "env", "ls"])?;
+        let is_recent = |row: &&str| row.contains("seconds ago") || row.contains("minute");
+        anyhow::ensure!(listed.lines().filter(is_recent).count() == 3, "{listed}");
+        Ok(Some(()))
+    })
+}
+
 /// Creates a service whose tasks exit immediately, waits for several restarts, and removes it.
 fn check_restarts(cluster: &Cluster, via: usize, name: &str) -> anyhow::Result<()> {
     let line = [

@@ -328,9 +328,11 @@ fn a_restored_copy_writes_nothing_until_it_is_resumed_and_then_prevails() -> Res
     site.cluster.ready(copy)?;
     site.set_address(copy, "127.0.0.13")?;
     site.shows(copy, "node ls", "Down")?;
-    let paused = site.shows(copy, list, "management is paused")?;
+    site.shows(copy, list, "management is paused")?;
     site.has("shop.example.org", &["A 60 127.0.0.11"])?;
-    resume().printed_in(&paused)?.run(&mut site.cluster, copy)?;
+    let report = site.cluster.ctl(copy, &["cluster", "recover", "--yes"])?.err;
+    let correct = advice("correct them with `swarmctl ingress dns add {name} --manage-records`");
+    correct.printed_in(&report)?.run(&mut site.cluster, copy)?;
     site.has("shop.example.org", &["A 60 127.0.0.13"])?;
     site.cluster.resume(0)?;
     site.shows(0, list, "a restored copy of this cluster manages the name")?;

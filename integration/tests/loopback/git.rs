@@ -97,7 +97,9 @@ fn a_change_by_hand_pauses_the_source_until_it_is_resumed() -> Result<()> {
 
         let by_hand = site.ok("cd shop; VERSION=3 swarmctl compose up -d 2>&1")?;
         assert_has(by_hand, "is now paused");
-        site.ok("swarmctl git resume shop; swarmctl git sync shop")?;
+        let resume = advice("once the data is right, run `swarmctl git resume {stack}`");
+        resume.with(&["shop"]).run(&mut site.cluster, 0)?;
+        site.ok("swarmctl git sync shop")?;
         site.ok("swarmctl compose -p shop down")?;
         site.wait("the pause", || Ok(site.field("Status")? == "paused"))?;
 

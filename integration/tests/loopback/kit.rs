@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
@@ -363,5 +364,66 @@ fn a_restored_cluster_and_its_living_original_notice_each_other_and_delete_nothi
     back_up_on_schedule(&cluster, new, "last=1", "node n1 of the other one")?;
     let kept = snapshots(&cluster, new)?;
     ensure!(second.contains(&original) && second.iter().all(|id| kept.contains(id)), "{kept:?}");
+    Ok(())
+}
+
+/// Runs a command, and waits for the backup of the cluster state that it causes.
+fn change_and_await_backup(cluster: &Cluster, line: &str) -> Result<()> {
+    let last_backup = |cluster: &Cluster| {
+        let listed = ctl(cluster, "backup ps --format {{.State}}/{{.ID}}")?.ok()?;
+        ensure!(listed.lines().count() == 1 && listed.starts_with("done/"), "{listed}");
+        Ok(listed)
+    };
+    let before = cluster.wait("the last backup", SLOW, |cluster| last_backup(cluster).map(Some))?;
+
+    ctl(cluster, line)?.ok()?;
+    cluster.wait(&format!("a backup after {line}"), SLOW, |cluster| {
+        Ok((last_backup(cluster)? != before).then_some(()))
+    })
+}
+
+#[test]
+#[ignore = "soak: runs restic many times"]
+fn the_worst_day_keeps_changes_of_access_and_names_what_does_not_run() -> Result<()> {
+    let Some((mut cluster, kit)) = with_kit()? else {
+        return Ok(());
+    };
+    let new = cluster.add(&[]);
+    ctl(&cluster, "node update --label-add web=true n1")?.ok()?;
+    let create = "service create -d --no-resolve-image --name";
+    ctl(&cluster, &format!("{create} web --constraint node.labels.web==true web"))?.ok()?;
+    ctl(&cluster, &format!("{create} worker worker"))?.ok()?;
+    for line in [
+        "user add ann --role admin --token",
+        "compose -p shop env set MAIL_KEY=1",
+        "alert webhook add chat http://127.0.0.1:9/",
+        "user rm ann",
+    ] {
+        change_and_await_backup(&cluster, line)?;
+    }
+    cluster.kill(0)?;
+
+    // The kit comes out of a mail, through a pipe.
+    let restore = cluster.command(new, &["restore", "--dry-run", "-"]);
+    let mailed = format!("(echo Subject: kit; fold -w 40 {kit}) | sed 's/^/> /' | \"$@\"");
+    let mut piped = Command::new("sh");
+    piped.args(["-c", &mailed, "sh"]).arg(restore.get_program()).args(restore.get_args());
+    let described = piped.output()?;
+    ensure!(described.status.success(), "{described:?}");
+
+    cluster.start(new, &["restore", &kit])?;
+    cluster.ready(new)?;
+    let printed = cluster.node(new).stdout_text();
+    let users = advice("check `swarmctl user ls` and do it again").printed_in(&printed)?;
+    ensure!(!users.run(&mut cluster, new)?.contains("ann"));
+    assert_has(cluster.ctl_ok(new, &["compose", "-p", "shop", "env", "ls"])?, "MAIL_KEY");
+    assert_has(cluster.ctl_ok(new, &["alert", "webhook", "ls"])?, "chat");
+
+    let report = cluster.ctl(new, &["cluster", "recover", "--yes"])?;
+    ensure!(report.code == 0 && !report.err.contains("service worker"), "{}", report.err);
+    assert_has(&report.err, "service web runs 0 of 1 tasks");
+    let label = advice("add it with `swarmctl node update --label-add {label} {}`");
+    label.printed_in(&report.err)?.run(&mut cluster, new)?;
+    assert_has(cluster.ctl(new, &["cluster", "recover", "--yes"])?.err, "every service runs");
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 mod lost_nodes;
 mod storage;
+mod worst_day;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -115,14 +116,21 @@ fn undo(cluster: &Cluster) -> Result<Output> {
 
 impl Shop {
     fn import_images(&self) -> Result<()> {
+        self.import_images_on(1, &["old", "new"])
+    }
+
+    fn import_images_on(&self, host: usize, tags: &[&str]) -> Result<()> {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/rig/database-images.sh");
         let built = Command::new(script).output()?;
         ensure!(built.status.success(), "{built:?}");
 
         let directory = String::from_utf8(built.stdout)?;
-        for tag in ["old", "new"] {
+        for tag in tags {
             let file = format!("{}/{tag}.tar", directory.trim());
-            self.cluster.rig()?.docker(1, &["import", &file, &format!("databases:{tag}")])?.ok()?;
+            self.cluster
+                .rig()?
+                .docker(host, &["import", &file, &format!("databases:{tag}")])?
+                .ok()?;
         }
         Ok(())
     }
@@ -132,14 +140,17 @@ impl Shop {
     }
 
     fn deploy(&self, tag: &str, server: &str) -> Result<Output> {
+        up(&self.cluster, &self.project(tag, server))
+    }
+
+    fn project(&self, tag: &str, server: &str) -> String {
         let insert = "insert into orders (version) values (version()) returning version, id";
-        let text = PROJECT
+        PROJECT
             .replace("TAG", tag)
             .replace("SERVER", &server.replace("CONVERT", PG_UPGRADE))
             .replace("SIGNAL", self.database.stop_signal)
             .replace("HEALTH", &self.sql("127.0.0.1", self.database.create_table))
-            .replace("COMMIT", &self.sql("db", insert));
-        up(&self.cluster, &text)
+            .replace("COMMIT", &self.sql("db", insert))
     }
 
     fn rows(&self, command: &str, version: &str) -> Result<BTreeSet<String>> {

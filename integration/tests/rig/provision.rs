@@ -1,5 +1,6 @@
 //! `swarmctl machine` and `swarmctl context` against hosts with a real SSH server.
 
+mod kit;
 mod lifecycle;
 mod witness;
 

@@ -154,7 +154,7 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
 
     if restore.is_some() {
         out::note("hint: add more machines if the data needs them");
-        out::note("hint: then restore the volumes: `swarmctl cluster recover`");
+        out::note("hint: `swarmctl cluster recover` then restores the volumes");
     }
     Ok(())
 }

@@ -21,7 +21,8 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "NAME", requires = "kit")]
     target: Option<String>,
     /// Restore the snapshot with this ID or prefix (default: the newest)
-    #[arg(long, value_name = "ID", requires = "kit", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "ID", requires = "kit")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     snapshot: Option<String>,
     /// Use the S3 keys in this file, because those in the kit have changed
     #[arg(long, value_name = "FILE", requires = "kit")]

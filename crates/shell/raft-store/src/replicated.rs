@@ -23,6 +23,7 @@ use leadership::{
 };
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
+use types::Timestamp;
 
 use crate::clock::{self, MonotonicClock, WallClock};
 use crate::quorum::BoxFuture;

@@ -65,6 +65,7 @@ fn routes_are_served_once_the_ingress_is_enabled_and_their_tasks_are_ready() -> 
     advice("`swarmctl ingress enable` turns it on").run(&mut own, 0)?;
     advice("`swarmctl ingress status` shows what keeps the address").run(&mut own, 0)?;
     advice("`swarmctl ingress status` shows every proxy").run(&mut own, 0)?;
+    advice("`swarmctl ingress status` lists the proxies").run(&mut own, 0)?;
     advice("`swarmctl route ls` shows the certificate of every route").run(&mut own, 0)?;
     let cluster = &own;
     std::fs::write(cluster.dir().join("ca.pem"), ctl(cluster, "ingress ca")?.ok()?)?;

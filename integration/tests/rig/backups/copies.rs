@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use integration::{Binaries, Cluster, Release, Role, program_or_skip};
 
 use super::{SLOW, assert_has, ctl, exec, file, wait_listed};
+use crate::node_loss::advice;
 use crate::support::{IMAGE, cluster, empty_cluster};
 
 /// From its start, `web` mails the name of its volume to both hosts, and to the address that a node
@@ -142,6 +143,58 @@ fn a_drill_passes_on_the_backup_and_fails_on_one_without_the_data() -> Result<()
     assert_has(refusal, "the command has exited with code 1");
     wait_listed(&cluster, 0, "alert ls", "the drill of project shop has failed")?;
     assert_only_production_is_left(&cluster)
+}
+
+/// `web` keeps running on any data. The image of `checked` has a health check.
+const ROUTED: &str = r#"
+name: shop
+x-backup: disk
+x-drill: {timeout: 45s}
+x-common: &common {image: IMAGE, pull_policy: never, stop_signal: SIGKILL, command: sleep 9999}
+services:
+  web:
+    <<: *common
+    command: [sh, -c, "[ -e /www/old ] || touch /www/old /www/up; exec httpd -f -p 8000 -h /www"]
+    volumes: ["www:/www"]
+    x-routes: ["shop.internal:8000,check=/up"]
+  checked: {<<: *common, image: checked}
+  worker: *common
+volumes: {www: {}}
+"#;
+
+#[test]
+#[ignore = "soak: runs three drills"]
+fn a_drill_demands_that_routes_answer_and_names_what_it_cannot_prove() -> Result<()> {
+    let (Some(_), Some(cluster)) = (program_or_skip("restic")?, cluster(1, 0)?) else {
+        return Ok(());
+    };
+    let check = "--change=HEALTHCHECK --interval=1s CMD true";
+    cluster.rig()?.docker(1, &["create", "--network=none", "--name=base", IMAGE, "sh"])?.ok()?;
+    cluster.rig()?.docker(1, &["commit", check, "base", "checked"])?.ok()?;
+
+    let store = cluster.dir().join("store");
+    std::fs::create_dir(&store)?;
+    let compose = file(&cluster, "compose.yaml", &ROUTED.replace("IMAGE", IMAGE))?;
+    ctl(&cluster, 0, &format!("backup target add disk {} --cron=@yearly", store.display()))?
+        .ok()?;
+    ctl(&cluster, 0, &format!("compose -f {compose} up -d"))?.ok()?;
+    wait_listed(&cluster, 0, "backup status --format={{.Volume}}={{.Status}}", "shop_www=ok")?;
+
+    let passed = ctl(&cluster, 0, "backup drill shop")?;
+    ensure!(passed.code == 0, "{}", passed.err);
+    assert_has(passed.err, "service worker is unproven");
+
+    exec(&cluster, 1, "shop_web", &["rm", "/www/up"])?;
+    ctl(&cluster, 0, "volume backup shop_www")?.ok()?;
+    let refusal = ctl(&cluster, 0, "backup drill shop")?.refused(1)?;
+    assert_has(refusal, "web does not answer (waiting for the check /up, which answers 404");
+
+    std::fs::remove_dir_all(store.join("volumes"))?;
+    let refusal = ctl(&cluster, 0, "backup drill shop")?.refused(1)?;
+    assert_has(&refusal, "the repository is missing");
+    let list = advice("`swarmctl backup ps` shows the error of operation", &refusal)?;
+    assert_has(ctl(&cluster, 0, &list)?.ok()?, "holds no backup");
+    Ok(())
 }
 
 /// Returns the addresses of the hosts at which a container reaches a proxy or a mail server.

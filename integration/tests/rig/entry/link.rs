@@ -392,7 +392,9 @@ fn a_restored_copy_takes_the_address_only_when_the_original_is_gone() -> Result<
     visitor.noticed_nothing(&cluster, "a restored copy")?;
 
     cluster.cut_power(original)?;
-    ctl(&cluster, copy, &again)?;
+    let report = cluster.ctl(copy, &["cluster", "recover", "--yes"])?.err;
+    let resume = advice("resume it with `swarmctl ingress address add {address}`", &report)?;
+    ctl(&cluster, copy, &resume)?;
     visitor.recovered(&cluster, "the copy took over")
 }
 

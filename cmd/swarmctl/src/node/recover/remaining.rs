@@ -176,11 +176,11 @@ fn of_ingress(
         let name = &zone.name;
         remaining.push(Remaining {
             what: format!("the records of DNS zone {name} still point to the lost nodes"),
-            hint: format!("run `swarmctl ingress dns add {name} --manage-records`"),
+            hint: format!("correct them with `swarmctl ingress dns add {name} --manage-records`"),
         });
     }
 
-    let status = || "`swarmctl ingress status` shows every proxy".to_owned();
+    let status = || "`swarmctl ingress status` lists the proxies".to_owned();
     let entry_nodes = || ingress.nodes.iter().filter(|proxy| proxy.entry && proxy.state != "down");
     if entry_nodes().next().is_none() {
         let what = "no node that is up is an entry node, so no route answers".to_owned();
@@ -221,10 +221,10 @@ fn of_address(status: &AddressStatus) -> Option<Remaining> {
         return None;
     }
 
-    let resume = format!("run `swarmctl ingress address add {address}`");
+    let resume = format!("resume it with `swarmctl ingress address add {address}`");
     let hint = match (state.as_str(), provider.as_str()) {
         ("paused", "") => resume,
-        ("paused", _) => format!("{resume} with --provider {provider} and its other flags"),
+        ("paused", _) => format!("{resume}, --provider {provider} and its other flags"),
         _ => status.hint.clone(),
     };
     Some(Remaining { what: format!("floating address {address}: {problem}"), hint })
