@@ -8,7 +8,7 @@ use integration::{Binaries, Cluster, Release, Role, program_or_skip};
 
 use super::{SLOW, assert_has, ctl, exec, file, wait_listed};
 use crate::node_loss::advice;
-use crate::support::{IMAGE, cluster, empty_cluster};
+use crate::support::{IMAGE, cluster, cluster_with_disks, empty_cluster};
 
 /// From its start, `web` mails the name of its volume to both hosts, and to the address that a node
 /// has for sealed previews. The command passes only on the data of the backup.
@@ -165,7 +165,7 @@ volumes: {www: {}}
 #[test]
 #[ignore = "soak: runs three drills"]
 fn a_drill_demands_that_routes_answer_and_names_what_it_cannot_prove() -> Result<()> {
-    let (Some(_), Some(cluster)) = (program_or_skip("restic")?, cluster(1, 0)?) else {
+    let (Some(_), Some(cluster)) = (program_or_skip("restic")?, cluster_with_disks(1, 0)?) else {
         return Ok(());
     };
     let check = "--change=HEALTHCHECK --interval=1s CMD true";

@@ -124,9 +124,11 @@ fn of_service(
     specs: &[Service],
 ) -> Remaining {
     let ServiceSummary { name, running, desired, .. } = service;
+    let has_lost_task = overview.tasks.iter().any(|task| task.lost && task.service == *name);
     let cause = match tasks_of(service, overview).next() {
         Some(task) if task.error.is_empty() => format!(": a task is {}", task.state),
         Some(task) => format!(": {}", task.error),
+        None if has_lost_task => ": no other node can take over from a lost one".to_owned(),
         None => String::new(),
     };
 
