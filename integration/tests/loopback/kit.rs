@@ -369,16 +369,17 @@ fn a_restored_cluster_and_its_living_original_notice_each_other_and_delete_nothi
 
 /// Runs a command, and waits for the backup of the cluster state that it causes.
 fn change_and_await_backup(cluster: &Cluster, line: &str) -> Result<()> {
-    let last_backup = |cluster: &Cluster| {
-        let listed = ctl(cluster, "backup ps --format {{.State}}/{{.ID}}")?.ok()?;
-        ensure!(listed.lines().count() == 1 && listed.starts_with("done/"), "{listed}");
+    let finished = |cluster: &Cluster| -> Result<String> {
+        let listed = cluster.ctl_ok(0, &["backup", "ps", "--format", "{{.State}}/{{.ID}}"])?;
+        let is_idle = !listed.is_empty() && listed.lines().all(|row| row.starts_with("done/"));
+        ensure!(is_idle, "{listed}");
         Ok(listed)
     };
-    let before = cluster.wait("the last backup", SLOW, |cluster| last_backup(cluster).map(Some))?;
+    let before = cluster.wait("the last backup", SLOW, |cluster| finished(cluster).map(Some))?;
 
     ctl(cluster, line)?.ok()?;
     cluster.wait(&format!("a backup after {line}"), SLOW, |cluster| {
-        Ok((last_backup(cluster)? != before).then_some(()))
+        Ok(finished(cluster)?.lines().any(|row| !before.contains(row)).then_some(()))
     })
 }
 

@@ -114,7 +114,9 @@ impl Restore<'_> {
         let files = format!("{kit}{}", self.credentials);
 
         let reply = machine.session.send(attempt, &words, files.as_bytes()).await?;
-        reply.all("note").for_each(out::note);
+        for line in reply.all("note") {
+            out::note(line.trim_start_matches('|'));
+        }
         Ok(())
     }
 }

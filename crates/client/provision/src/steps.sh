@@ -411,7 +411,8 @@ step_restore() {
     output=$(with_settings restore "${flags[@]}" "$secrets/kit" 2>&1 9>&- </dev/null) || die "$(tail -n 5 <<<"$output")"
     # A restore runs outside the unit, in which the next step starts the daemon again.
     ! has_systemd || quietly swarmd stop
-    while IFS= read -r line; do say note "$line"; done < <(grep -vE 'SWMTKN|SWMKEY|^node ready' <<<"$output")
+    # The bar keeps the indentation.
+    while IFS= read -r line; do say note "|$line"; done < <(grep -vE 'SWMTKN|SWMKEY|^node ready' <<<"$output")
 }
 
 # Starts the daemon if it is not running, and waits until it is ready.

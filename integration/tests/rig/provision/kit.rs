@@ -14,7 +14,7 @@ services:
   db:
     image: busybox
     pull_policy: never
-    command: [sh, -c, "[ -e /data/rows ] || hostname > /data/rows; sleep 9999"]
+    command: [sh, -c, "cp -n /proc/sys/kernel/random/uuid /data/rows; sleep 9999"]
     stop_signal: SIGKILL
     volumes: ["data:/data"]
 volumes: {data: {}}
