@@ -16,6 +16,7 @@ mod groups;
 mod list;
 mod problems;
 pub mod replication;
+pub mod setbacks;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -157,6 +158,11 @@ pub fn pin(
     request: &pb::PinVolumeRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::PinVolumeResponse> {
+    // A pin with a flag asks for more than the data that is there.
+    if !request.allow_empty && !request.all_slots && setbacks::accept(draft, request)? {
+        return Ok(pb::PinVolumeResponse::default());
+    }
+
     replication::check_pin(draft.state(), &request.name)?;
     if request.all_slots {
         return copies::pin_all_slots(draft, request, entropy);
@@ -203,6 +209,9 @@ pub fn pin(
     }
     if let Some(stored) = stored {
         claim.abandoned = generations::abandoned_after_pin(&state, stored, node);
+        if stored.node == node && stored.origin() == claim.origin() {
+            claim.history = stored.history.clone();
+        }
     }
 
     let action =

@@ -4,6 +4,7 @@
 pub mod backup;
 pub mod backup_failure;
 pub mod claim;
+pub mod data_history;
 pub mod generation;
 pub mod host_path;
 pub mod image_volume;

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use manager_client::list;
-use tokio::time::{Instant, sleep};
 use wire::api::Service;
 use wire::api::list_services_request::Filters;
 use wire::swarm::v1::{
@@ -17,6 +16,7 @@ use wire::swarm::v1::{
 use crate::client::{Client, call};
 use crate::error::Result;
 use crate::out;
+use crate::wait::Wait;
 
 /// How long the services may take to start before they are reported.
 const START_TIME: Duration = Duration::from_secs(90);
@@ -75,8 +75,8 @@ async fn find(client: &Client, waits: bool) -> Result<Vec<Remaining>> {
 
 /// Returns the overview once all services run, or waiting longer is unlikely to help.
 async fn await_services(client: &Client, waits: bool) -> Result<ClusterOverview> {
-    let began = Instant::now();
-    let mut last_progress = began;
+    let mut wait = Wait::begin().every(POLL_PERIOD).at_most(PLACEMENT_TIME);
+    let whole = Wait::begin().at_most(START_TIME);
     let mut is_announced = false;
     loop {
         let request = GetOverviewRequest { tasks_max: TASKS_MAX, ..GetOverviewRequest::default() };
@@ -86,17 +86,17 @@ async fn await_services(client: &Client, waits: bool) -> Result<ClusterOverview>
             tasks_of(service, &overview).any(|task| !task.node_id.is_empty())
         };
         if missing(&overview).any(is_starting) {
-            last_progress = Instant::now();
+            wait.extend();
         }
 
-        let is_stuck = last_progress.elapsed() > PLACEMENT_TIME || began.elapsed() > START_TIME;
+        let is_stuck = wait.is_over() || whole.is_over();
         if !waits || is_stuck || missing(&overview).next().is_none() {
             return Ok(overview);
         }
         if !std::mem::replace(&mut is_announced, true) {
             out::note("waiting for the services to start");
         }
-        sleep(POLL_PERIOD).await;
+        wait.pause().await;
     }
 }
 
