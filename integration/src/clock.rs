@@ -29,6 +29,8 @@ impl Faketime {
     /// # Errors
     /// If the offset file cannot be written.
     pub fn set(&self, cluster: &mut Cluster, node: usize, offset: &str) -> anyhow::Result<()> {
+        crate::expect_problems(&[crate::Problems::Kind("clock-offset")]);
+
         let variable = |key: &str, value: String| (key.to_owned(), value);
         let file = cluster.clock_file(node).display().to_string();
         cluster.node_mut(node).environment = vec![

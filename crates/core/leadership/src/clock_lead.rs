@@ -104,7 +104,7 @@ fn drop_smallest_change(leads: &mut Vec<ClockLead>) {
 mod tests {
     use cluster_state::{Action, Step};
     use test_state::{commit, state_with};
-    use types::{ClusterId, ClusterSpec};
+    use types::{ClusterId, ClusterSpec, ServiceSpec, Task, TaskId};
 
     use super::*;
 
@@ -248,6 +248,24 @@ mod tests {
         machine.state = state_with(machine.state.time(), [raised.into()]);
         writes.push(machine.write());
         machine.assert_true_dates(&writes, PRECISION);
+    }
+
+    #[test]
+    fn the_status_of_a_task_shows_that_a_lead_is_older_than_its_length() {
+        let mut machine = Machine::new(CLOCK_LEADS);
+        let wall = machine.true_time.plus(10 * DAY);
+        let reported = Write { stamp: wall.minus(DAY), true_time: wall.minus(3 * DAY) };
+
+        let mut task = Task::new(TaskId::MIN, ServiceSpec::default());
+        task.status.timestamp = reported.true_time;
+        task.status.applied_at = reported.stamp;
+        commit(&mut machine.state, reported.stamp, [Step::unguarded(Action::Create(task.into()))]);
+
+        machine.true_time = wall;
+        machine.began = wall.plus(2 * DAY);
+        machine.now = machine.began;
+        let later = machine.write();
+        machine.assert_true_dates(&[reported, later], PRECISION);
     }
 
     #[test]

@@ -20,6 +20,13 @@ x-drill:
     ! busybox grep -vFxf /tmp/stored /log/expected
 "#;
 
+/// Like the official image, this creates the files in a run of its own. InnoDB cannot recover from
+/// a crash, or start from a snapshot, before its first checkpoint.
+const INITIALIZED_MARIADB: &str = "mkdir -p /data/shop; \
+    set -- mariadbd --datadir=/data --innodb-use-native-aio=0; \
+    [ -e /data/ibdata1 ] || $$@ --bootstrap < /dev/null; \
+    exec $$@ --skip-grant-tables --skip-name-resolve";
+
 const SELECT: &str = "select version, id from orders";
 
 impl Shop {
@@ -106,5 +113,5 @@ fn postgresql_keeps_its_acknowledged_rows_through_a_drill_and_the_worst_day() ->
 #[test]
 #[ignore = "soak: runs MariaDB and restic, and restores their cluster"]
 fn mariadb_keeps_its_acknowledged_rows_through_a_drill_and_the_worst_day() -> Result<()> {
-    drill_and_recover(MARIADB)
+    drill_and_recover(Database { server: INITIALIZED_MARIADB, ..MARIADB })
 }
