@@ -189,7 +189,8 @@ mod tests {
 
     #[test]
     fn a_standby_is_not_placed_with_its_primary() {
-        let standby = service("standby", "mariadb", &["primary"]);
-        assert_eq!(deploy(vec![service("primary", "mariadb", &[]), standby]), [None; 2]);
+        let primary = service("shop_primary", "mariadb", &[]);
+        let standby = service("shop_standby", "mariadb", &["shop_primary"]);
+        assert_eq!(deploy(vec![primary, standby]), [None; 2]);
     }
 }

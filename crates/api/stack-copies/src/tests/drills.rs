@@ -411,7 +411,11 @@ fn schedules_and_dates_follow_the_wall_clock_while_cluster_time_is_ahead() {
     // The wall clock shows 06:00.
     let target = types::Target::clone(world.state().target("offsite").unwrap());
     let cron = "1 6 * * *".to_owned();
-    world.cluster.update(types::Target { cron, has_cluster_state: true, ..target }).unwrap();
+    world.cluster.update(types::Target { cron, ..target }).unwrap();
+    let mut cache = spec("shop", "cache", "shop_cache");
+    let options = cache.task.container_mut().unwrap().mounts[0].volume.as_mut().unwrap();
+    options.labels.insert(backup::label::TARGET.into(), "offsite".into());
+    world.create(cache);
     world.label(DRILL_LABEL, "cron=2 6 * * *");
     world.run(180);
 
@@ -419,8 +423,8 @@ fn schedules_and_dates_follow_the_wall_clock_while_cluster_time_is_ahead() {
     assert_eq!(minute_of(world.drill().last_pass_ns), "2027-01-13T06:02");
     assert_eq!(minute_of(world.drill().backup_time_ns), "2027-01-13T06:00");
     let backups = control::volume::backup::health(world.state(), world.cluster.now.minus(lead));
-    let of_state = backups.iter().find(|backup| backup.volume.is_empty()).unwrap();
-    assert_eq!(minute_of(of_state.last_success_ns), "2027-01-13T06:01");
+    let scheduled = backups.iter().find(|backup| backup.volume == "shop_cache").unwrap();
+    assert_eq!(minute_of(scheduled.last_success_ns), "2027-01-13T06:01");
 }
 
 #[test]
