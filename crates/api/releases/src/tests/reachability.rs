@@ -72,14 +72,14 @@ fn only_tasks_with_routes_avoid_an_unreached_node() {
 }
 
 #[test]
-fn a_release_is_undone_if_no_entry_node_reaches_its_tasks_even_if_the_report_comes_late() {
+fn a_release_fails_if_no_entry_node_reaches_its_tasks_even_if_the_report_comes_late() {
     let mut shop = shop_with_worker_at_home();
     shop.start(&[at_home(site("app:1"))]);
     shop.0.run(15 * SECOND).unwrap();
     report(&mut shop, Some(HOME));
 
     let release = shop.finish();
-    assert_eq!(release.outcome, "rolled back");
+    assert_eq!(release.outcome, "failed");
     for part in ["no entry node reaches", "node home at port 2378/tcp", "--encrypt-traffic"] {
         assert!(release.failure.contains(part), "{}", release.failure);
     }
