@@ -272,12 +272,16 @@ fn command_in<'a>(report: &'a str, words: &str) -> Result<&'a str> {
     commands.find(|line| line.starts_with(words)).with_context(|| format!("no {words} in {report}"))
 }
 
+fn can_run() -> Result<bool> {
+    Ok(super::can_run()? && test_skip::require(Faketime::find().is_some(), "needs faketime"))
+}
+
 fn play(
     layout: Layout,
     store: &'static Store,
     histories: impl IntoIterator<Item = String>,
 ) -> Result<()> {
-    if !super::can_run()? || !test_skip::require(Faketime::find().is_some(), "needs faketime") {
+    if !can_run()? {
         return Ok(());
     }
     explore(histories, || Ledger::start(layout, store))
@@ -311,4 +315,38 @@ fn postgresql_keeps_its_acknowledged_rows() -> Result<()> {
 #[ignore = "soak: runs MariaDB on a single machine, and loses that twice"]
 fn mariadb_keeps_its_acknowledged_rows() -> Result<()> {
     play(Layout::Alone, &MARIADB, [EVERYTHING.to_owned()])
+}
+
+#[test]
+#[ignore = "soak: boots three hosts and runs restic many times"]
+fn two_clusters_that_continue_one_backup_leave_the_choice_to_the_user() -> Result<()> {
+    if !can_run()? {
+        return Ok(());
+    }
+    let mut ledger = Ledger::start(Layout::Alone, &FILES)?;
+    for step in ["write", "backup", "lose", "write", "backup"] {
+        ledger.perform(&[step])?;
+    }
+    let of_copy = ledger.safe.snapshot;
+    let mut machines = ledger.machines;
+
+    // The first machine was not lost after all.
+    machines.return_to_first_machine()?;
+    machines.insert(3)?;
+    let of_original = machines.back_up()?;
+    let state = machines.ctl("cluster backup --target disk")?.ok()?;
+
+    let refusal = machines.restore_state_by_choice(state.trim())?;
+    assert!(refusal.contains("two clusters") && refusal.contains("--snapshot"), "{refusal}");
+
+    let refusal = machines.ctl("cluster recover --yes")?.refused(1)?;
+    for part in [&of_copy[..8], &of_original[..8], "--snapshot"] {
+        assert!(refusal.contains(part), "no {part} in: {refusal}");
+    }
+    let refusal = machines.ctl("cluster recover --yes --snapshot 0123456789")?.refused(1)?;
+    assert!(refusal.contains("nothing was changed"), "{refusal}");
+
+    machines.ctl(&format!("cluster recover --yes --snapshot {of_original}"))?.ok()?;
+    assert_eq!(machines.select()?, Rows::from([1, 3]));
+    Ok(())
 }

@@ -295,6 +295,31 @@ impl Machines {
         self.await_node(lost, "Ready")
     }
 
+    /// Switches the restored cluster off, and its original on.
+    pub(super) fn return_to_first_machine(&mut self) -> Result<()> {
+        self.await_idle()?;
+        self.cluster.cut_power(self.holder)?;
+
+        (self.manager, self.holder) = (0, 0);
+        self.cluster.power_on(self.holder)
+    }
+
+    /// Loses the only machine, and restores a selected snapshot of the cluster state on the next
+    /// host. Returns why the restore has failed without that selection.
+    pub(super) fn restore_state_by_choice(&mut self, snapshot: &str) -> Result<String> {
+        self.await_idle()?;
+        self.cluster.cut_power(self.holder)?;
+
+        let kit = self.path("kit").display().to_string();
+        let node = self.cluster.add(&[]);
+        let refusal = self.cluster.swarmd(node, &["restore", "--dry-run", &kit])?.refused(1)?;
+
+        self.cluster.start(node, &["restore", "--snapshot", snapshot, &kit])?;
+        self.cluster.ready(node)?;
+        (self.manager, self.holder) = (node, node);
+        Ok(refusal)
+    }
+
     fn await_node(&self, node: usize, status: &str) -> Result<()> {
         self.cluster.wait(status, SLOW, |cluster| {
             Ok((cluster.row(self.manager, node)?.status == status).then_some(()))

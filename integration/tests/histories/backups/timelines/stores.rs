@@ -31,8 +31,11 @@ pub(super) const POSTGRESQL: Store = Store {
 
 pub(super) const MARIADB: Store = Store {
     is_database: true,
-    server: "mkdir -p /data/shop; exec mariadbd --datadir=/data --skip-grant-tables \
-             --skip-name-resolve --innodb-use-native-aio=0 --innodb-log-file-size=8M",
+    // A new database does not survive a crash before its first clean shutdown.
+    server: "run='mariadbd --datadir=/data --innodb-use-native-aio=0 --innodb-log-file-size=8M'; \
+             [ -d /data/shop ] || { $$run --bootstrap < /dev/null; mkdir /data/shop; \
+             busybox sync; }; \
+             exec $$run --skip-grant-tables --skip-name-resolve",
     insert: "mariadb --skip-ssl -h 127.0.0.1 shop -Ne 'insert ignore into orders values (ROW)'",
     select: "mariadb --skip-ssl -h 127.0.0.1 shop -Ne \
              'create table if not exists orders (id int primary key); select id from orders'",
