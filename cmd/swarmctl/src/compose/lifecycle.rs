@@ -32,7 +32,7 @@ pub(super) async fn update(
     client: &Client,
     (verb, service): (&str, &Service),
     change: impl Fn(&mut ServiceSpec),
-) -> Result<Service> {
+) -> Result<service::Updated> {
     let attempt = format!("{verb} service {}", service.name());
     let send = async || {
         let current = resolve::service(client, &service.id).await?;
@@ -44,7 +44,7 @@ pub(super) async fn update(
             spec: Some(spec),
             ..<_>::default()
         };
-        service::update(client, &attempt, request).await
+        service::update_with_consequences(client, &attempt, request).await
     };
     Box::pin(retry_on_conflict(send)).await
 }

@@ -152,8 +152,13 @@ impl Start {
         let updated = lifecycle::update(client, (verb, service), change).await?;
         out::note(&format!("{verb}ing service {}", service.name()));
 
+        // A one-off command of a later image may have migrated the data since the last start.
+        for consequence in &updated.consequences {
+            out::note(&format!("warning: {consequence}"));
+        }
+
         // A scheduled job runs when it is due, so there is nothing to wait for.
         let is_scheduled = options_of(service).schedule.is_some();
-        Ok((!is_scheduled).then(|| Target::of(&updated)))
+        Ok((!is_scheduled).then(|| Target::of(&updated.service)))
     }
 }
