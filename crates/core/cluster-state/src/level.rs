@@ -167,6 +167,9 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::GitSource(source) if source.progress.has_hold(types::git::Hold::Unapplied) => {
             Some(types::level::UNAPPLIED_COMMITS)
         }
+        Object::Cluster(cluster) if !cluster.clock_leads.is_empty() => {
+            Some(types::level::CLOCK_LEADS)
+        }
         _ if has_data_history(object) => Some(types::level::DATA_HISTORY),
         _ if has_writers(object) => Some(types::level::WRITERS),
         Object::Cluster(cluster) if !cluster.mutes.is_empty() => Some(types::level::MUTES),
