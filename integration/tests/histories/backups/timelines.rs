@@ -159,6 +159,8 @@ impl Ledger {
     }
 
     fn save(&mut self) -> Result<()> {
+        // Otherwise the backup that a restore starts might be due again with the saved state.
+        self.back_up(Machines::back_up)?;
         self.machines.save_disk()?;
         self.saved = Some(self.rows.clone());
         Ok(())
