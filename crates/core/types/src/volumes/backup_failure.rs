@@ -127,7 +127,7 @@ impl FailureCause {
 
 #[cfg(test)]
 mod tests {
-    use super::FailureCause::*;
+    use super::FailureCause::{NoSpace, Refused, Unreachable};
     use super::*;
 
     #[test]
