@@ -102,5 +102,9 @@ fn an_unreached_service_that_the_release_does_not_change_does_not_fail_it() {
     assert_eq!(shop.deploy(&[at_home(site("app:1"))]).failure, "");
     report(&mut shop, Some(HOME));
 
-    assert_eq!(shop.deploy(&[at_home(site("app:1")), spec("worker", "app:1")]).failure, "");
+    let mut request = shop.request(&[spec("worker", "app:1")]);
+    request.unchanged.push("shop_web".to_owned());
+    shop.send(&ADMIN, &request).unwrap();
+
+    assert_eq!(shop.finish().outcome, "deployed");
 }
