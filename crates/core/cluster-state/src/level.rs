@@ -2,17 +2,19 @@
 //!
 //! The cluster state never holds data that is newer than its level, so encoders can ignore levels.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use types::Task;
 use types::backup::Method;
 use types::claim::VolumePolicy;
+use types::data_history::{DataHistory, HistoryReport, Position, Standing};
 use types::data_path::{DataPath, TrafficEncryption};
 use types::level::{
     NEWEST, OLDEST, PREVIOUS_KEYS, STORED_IMAGES, TYPED_EVICTIONS, TYPED_REASONS, VOLUME_CLAIMS,
 };
 use types::operation::{Integrity, OperationKind};
 use types::task::Eviction;
+use types::{Node, Task};
 
 use crate::action::{Action, Object};
 use crate::compat::eviction_from_message;
@@ -33,6 +35,15 @@ impl State {
             eviction_from_message(&task.status).filter(|_| self.feature_level() < TYPED_EVICTIONS)
         };
         task.eviction.as_deref().copied().or_else(from_message)
+    }
+
+    /// Returns the [`Node::spec_since`] of a record that is about to replace the stored one.
+    pub(crate) fn spec_since(&self, new: &Node) -> Option<NonZeroU64> {
+        let old = self.nodes().get(new.id)?;
+        if old.spec != new.spec || self.feature_level() < types::level::NODE_SPEC_VERSIONS {
+            return None;
+        }
+        old.spec_since.or(NonZeroU64::new(old.meta.version))
     }
 
     /// Removes typed evictions and reasons from a step if the level does not support them. The
@@ -141,16 +152,23 @@ impl State {
 
 fn service_level(service: &types::Service) -> Option<u32> {
     let guards_level = (!service.guards.is_empty()).then_some(types::level::LOGINS);
-    types::settings::storage_level(&service.spec).max(guards_level)
+    let has_guess = service.guards.bindings.values().any(|binding| binding.is_guess);
+    let guess_level = has_guess.then_some(types::level::GUESSED_LOGINS);
+    types::settings::storage_level(&service.spec).max(guards_level).max(guess_level)
 }
 
 /// Returns the level of the fields that an object has gained after its kind was introduced.
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
+        _ if has_data_history(object) => Some(types::level::DATA_HISTORY),
         _ if has_writers(object) => Some(types::level::WRITERS),
         Object::Cluster(cluster) if !cluster.mutes.is_empty() => Some(types::level::MUTES),
         Object::Cluster(cluster) if cluster.kept_logs != Default::default() => {
             Some(types::level::KEPT_LOGS)
+        }
+        Object::Node(node) if node.spec_since.is_some() => Some(types::level::NODE_SPEC_VERSIONS),
+        Object::Ingress(ingress) if ingress.former_bindings.iter().any(|old| old.is_guess) => {
+            Some(types::level::GUESSED_LOGINS)
         }
         Object::Ingress(ingress) if !ingress.former_bindings.is_empty() => {
             Some(types::level::FORMER_BINDINGS)
@@ -161,6 +179,9 @@ fn fields_level(object: &Object) -> Option<u32> {
         }
         Object::Inventory(inventory) if !inventory.empty.is_empty() => {
             Some(types::level::ADMISSION)
+        }
+        Object::Release(release) if release.settings.is_some() => {
+            Some(types::level::PROJECT_SETTINGS)
         }
         Object::Release(release) if !release.consequences.is_empty() => {
             Some(types::level::ADMISSION)
@@ -220,6 +241,21 @@ fn webhook_level(webhook: &types::webhook::Webhook) -> Option<u32> {
         Some(types::level::ALERT_CHANNELS)
     } else {
         (webhook.is_text_only || webhook.is_failing).then_some(types::level::WEBHOOK_DELIVERY)
+    }
+}
+
+fn has_data_history(object: &Object) -> bool {
+    match object {
+        Object::Claim(claim) => claim.history != DataHistory::default(),
+        Object::Operation(operation) => {
+            operation.outcome.history != HistoryReport::default()
+                || operation.outcome.snapshots.iter().any(|snapshot| {
+                    snapshot.position != Position::default()
+                        || snapshot.standing != Standing::Ordinary
+                        || !snapshot.architecture.is_empty()
+                })
+        }
+        _ => false,
     }
 }
 

@@ -332,6 +332,7 @@ impl Gen {
                 task_created_at: g.timestamp(),
                 has_run: g.flip(),
             }),
+            history: self.data_history(),
             abandoned: self.list(|g| types::claim::AbandonedCopy {
                 node: NodeId::random(&mut g.0),
                 backup_time: g.timestamp(),
@@ -440,6 +441,7 @@ impl Gen {
             role: self.role(),
             attachments: self.list(Self::attachment),
             vxlan_udp_port: self.number_u32(),
+            spec_since: None,
             data_path: types::data_path::DataPath::default(),
             reboot: types::reboot::NodeReboot::default(),
             outages: types::impairment::Outages::default(),
