@@ -43,7 +43,7 @@ pub(crate) struct Choices {
     /// Let volumes without a backup start empty
     #[arg(long)]
     allow_empty: bool,
-    /// Restore this snapshot, instead of the last one of its volume; repeat it for other volumes
+    /// Restore this backup, instead of the last one of its volume; repeat it for other volumes
     #[arg(long = "snapshot", value_name = "ID", value_parser = parse_snapshot_id)]
     snapshots: Vec<String>,
     /// Do not ask; this confirms that each lost machine is off
@@ -63,7 +63,7 @@ struct Planned {
 
 fn parse_snapshot_id(text: &str) -> std::result::Result<String, &'static str> {
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Err("expected the ID of a snapshot, or a prefix of it");
+        return Err("expected the ID of a backup, or a prefix of it");
     }
     Ok(text.to_ascii_lowercase())
 }
@@ -74,13 +74,13 @@ fn check_selections(choices: &Choices, lost: &[Planned]) -> Result<()> {
     for id in &choices.snapshots {
         if lost.iter().all(|planned| planned.search.unmatched.contains(id)) {
             return Err(CliError::Failed(format!(
-                "no volume that awaits a recovery has snapshot {id}, so nothing was changed\n\
+                "no volume that awaits a recovery has backup {id}, so nothing was changed\n\
                  hint: correct the ID, or leave it out if its volume has been recovered"
             )));
         }
         if lost.iter().any(|planned| planned.ignores(id)) {
             return Err(CliError::Failed(format!(
-                "the leader would not restore snapshot {id}, so nothing was changed\nhint: \
+                "the leader would not restore backup {id}, so nothing was changed\nhint: \
                  upgrade the managers, or restore that volume by itself"
             )));
         }

@@ -260,6 +260,12 @@ fn notes_of(backup: &pb::BackupSnapshot, own_origin: &str) -> Vec<String> {
         "other" => Some("of another volume with this name"),
         _ => None,
     };
+    let of_history = match backup.standing() {
+        pb::SnapshotStanding::Ordinary => None,
+        pb::SnapshotStanding::Restored => Some("the volume was last restored from it"),
+        pb::SnapshotStanding::Doubted => Some("taken after the data had gone backwards"),
+        pb::SnapshotStanding::Contested => Some("the last of one of two clusters"),
+    };
     let of_content = backup.dump.then_some("a dump, which you load into the database yourself");
-    [of_origin, of_content].into_iter().flatten().map(str::to_owned).collect()
+    [of_origin, of_history, of_content].into_iter().flatten().map(str::to_owned).collect()
 }

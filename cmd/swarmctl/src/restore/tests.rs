@@ -120,6 +120,17 @@ fn backups_keep_the_order_of_their_history_whatever_their_dates() {
 }
 
 #[test]
+fn a_backup_of_data_that_has_gone_backwards_says_so() {
+    let mut inventory = shop(Vec::new());
+    let standing = pb::SnapshotStanding::Doubted.into();
+    let doubted = pb::BackupSnapshot { standing, ..backup("bb", 2) };
+    add_backups(&mut inventory, 1, vec![backup("aa", 1), doubted]);
+
+    let notes: Vec<_> = points::of(&inventory).iter().map(|point| point.notes.concat()).collect();
+    assert_eq!(notes, ["taken after the data had gone backwards", ""]);
+}
+
+#[test]
 fn the_command_of_a_backup_has_the_flags_that_it_needs() {
     let command = |locations, slot, dump| {
         let mut inventory = shop(vec![volume("shop_data", "shop_db", locations)]);
