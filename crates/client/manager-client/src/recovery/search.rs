@@ -153,7 +153,7 @@ impl Listing {
             [] => choose(self.snapshots.clone(), "", &self.origin),
             [only] => Ok(only.clone()),
             _ => Err(Refusal::new(
-                "several of its snapshots are selected",
+                "several of its backups are selected",
                 "select one with --snapshot",
             )),
         };
