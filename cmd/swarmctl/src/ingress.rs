@@ -163,7 +163,7 @@ pub(crate) async fn status(client: &Client) -> Result<IngressStatus> {
     call("read the ingress", client.ingress().get(GetIngressRequest {})).await
 }
 
-async fn routes(client: &Client) -> Result<Vec<RouteStatus>> {
+pub(crate) async fn routes(client: &Client) -> Result<Vec<RouteStatus>> {
     let mut ingress = client.ingress();
     let all = collect(ingress.list_routes(ListRoutesRequest {}));
     call("list the routes", Box::pin(all)).await
@@ -249,10 +249,12 @@ fn show(status: &IngressStatus, list: &ListArgs) -> Result<()> {
     let settings = status.settings.clone().unwrap_or_default();
     let row = |proxy: &ProxyStatus| -> Value {
         let ports = format!("{}, {}", settings.http_port, settings.https_port);
+        // A proxy that works has a problem only if other nodes cannot reach it.
+        let is_unreachable = proxy.state == "ready" && !proxy.problems.is_empty();
         json!({
             "ID": proxy.node,
             "Ports": if proxy.entry { ports } else { String::new() },
-            "State": proxy.state,
+            "State": if is_unreachable { "unreachable" } else { &proxy.state },
             "Problem": proxy.problems.join("; "),
         })
     };

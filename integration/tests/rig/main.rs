@@ -68,6 +68,7 @@ mod scheduling;
 mod senders;
 mod shared_networks;
 mod single_copy;
+mod sites;
 mod stack;
 mod stock_engine;
 mod support;

@@ -3,6 +3,7 @@
 mod causes;
 mod census;
 pub mod clock_jumps;
+pub mod clock_offsets;
 mod compat;
 pub mod context;
 mod copies;
@@ -27,5 +28,6 @@ pub mod replication;
 mod shortfall;
 mod sick_nodes;
 mod stack_summaries;
+mod unreached_nodes;
 pub mod usage;
 pub mod webhook;

@@ -21,6 +21,7 @@ mod monitor;
 mod notes;
 mod order;
 mod project_settings;
+mod reachability;
 pub mod retention;
 mod rollback;
 mod routes;

@@ -10,6 +10,7 @@ mod kept_data;
 mod peers;
 mod problems;
 mod project_settings;
+mod reachability;
 mod retention;
 mod snapshots;
 mod split_settings;

@@ -105,8 +105,8 @@ with_settings() (
 
 node_facts() {
     local pid flag cluster
-    # The file begins with a version and a checksum.
-    if cluster=$(tail -c +6 $state/cluster 2>/dev/null); then
+    # The file begins with a version and a checksum. An interrupted restore has no cluster yet.
+    if [ ! -e $state/restore-in-progress ] && cluster=$(tail -c +6 $state/cluster 2>/dev/null); then
         say cluster "$cluster"
         if grep -qsx "Cluster: *$cluster" $state/status; then
             say node "$(sed -n 's/^Node: *//p' $state/status)"
@@ -288,6 +288,13 @@ step_deb() {
     apt_install "${flags[@]}" "$part"
 }
 
+# Reports the IPv4 address of a host name, if it has one.
+step_resolve() {
+    local host peer
+    take host
+    if read -r peer _ < <(getent ahostsv4 "$host"); then say peer "$peer"; fi
+}
+
 # Connects to a TCP port, and reports the IPv4 addresses of both ends.
 step_connect() {
     local host port peer
@@ -301,22 +308,29 @@ step_connect() {
 }
 
 # Waits for a probe that has passed the firewall. A counter also works where the port is in use.
+# Reports where the probe came from, which differs from the sender's address behind NAT.
 step_expect() {
-    local protocol port match table=swarmd_probe_$$
+    local protocol port match source table=swarmd_probe_$$
     take protocol port
     match='tcp flags syn'
     [ "$protocol" = tcp ] || match='@th,64,64 0x70726f62652d7377'
     # shellcheck disable=SC2064 # The name is local.
     trap "nft delete table ip $table" EXIT
     nft -f - <<<"table ip $table {
+        set sources { type ipv4_addr; flags dynamic; size 16; }
         chain input {
             type filter hook input priority 1000;
-            $protocol dport $port $match counter
+            $protocol dport $port $match counter add @sources { ip saddr }
         }
     }" || exit 1
     SECONDS=0
     while ((SECONDS < 15)); do
-        if nft list table ip "$table" | grep -q 'packets [1-9]'; then say arrived; return; fi
+        if nft list table ip "$table" | grep -q 'packets [1-9]'; then
+            say arrived
+            source=$(nft list set ip "$table" sources | sed -n 's/.*elements = { \([0-9.]*\).*/\1/p')
+            say source "$source"
+            return
+        fi
         sleep 0.1
     done
 }
@@ -383,6 +397,36 @@ step_enter() {
     else
         quietly with_settings join "${flags[@]}" --token-file - "$manager" < <(echo "$token")
     fi
+}
+
+# Restores the cluster state from a kit. The secrets are only in memory, and only during this step.
+step_restore() {
+    local advertise target snapshot images key kit_bytes credential_bytes kit credentials output line flags=(--detach)
+    take advertise target snapshot images key kit_bytes credential_bytes
+    { IFS= read -r -N "$kit_bytes" kit && IFS= read -r -N "$credential_bytes" credentials; } || die "the connection was lost"
+    lock
+    [ ! -e $state/cluster ] || [ -e $state/restore-in-progress ] || return 0
+
+    secrets=$(mktemp -d /run/swarmd-restore.XXXXXX) || exit 1
+    trap 'rm -rf "$secrets"' EXIT
+    printf %s "$kit" >"$secrets/kit"
+    printf %s "$credentials" >"$secrets/credentials"
+    printf %s "$key" >"$secrets/unlock-key"
+    [ -z "$credentials" ] || flags+=("--credentials-file=$secrets/credentials")
+    [ -z "$key" ] || flags+=("--unlock-key-file=$secrets/unlock-key")
+    [ -z "$advertise" ] || flags+=("--advertise-addr=$advertise")
+    [ -z "$target" ] || flags+=("--target=$target")
+    [ -z "$snapshot" ] || flags+=("--snapshot=$snapshot")
+    [ "$images" = yes ] || flags+=(--no-images)
+
+    allow_reboots
+    ! has_systemd || quietly systemctl enable swarmd
+    export SWARMD_EXECUTOR=docker
+    output=$(with_settings restore "${flags[@]}" "$secrets/kit" 2>&1 9>&- </dev/null) || die "$(tail -n 5 <<<"$output")"
+    # A restore runs outside the unit, in which the next step starts the daemon again.
+    ! has_systemd || quietly swarmd stop
+    # The bar keeps the indentation.
+    while IFS= read -r line; do say note "|$line"; done < <(grep -vE 'SWMTKN|SWMKEY|^node ready' <<<"$output")
 }
 
 # Starts the daemon if it is not running, and waits until it is ready.

@@ -69,6 +69,8 @@ pub struct Ready {
     pub advertise_addr: String,
     /// The machine's other IPv4 addresses, if the advertise address was detected.
     pub other_addrs: Vec<String>,
+    /// The managers' advertised addresses, if this node has just joined and reaches none of them.
+    pub unreached_managers: Vec<String>,
     /// A public address of this machine, if it has just created a cluster without encryption.
     pub exposed_addr: Option<std::net::IpAddr>,
     /// The worker and manager join tokens, if this node has just created the cluster.
@@ -108,6 +110,8 @@ pub struct Node {
     /// Whether it creates a cluster that does not encrypt its traffic.
     starts_cleartext: bool,
     resumed: bool,
+    /// The manager's address, if this start has joined a cluster.
+    joined_at: Option<String>,
     restored: Option<Restored>,
 }
 
@@ -259,7 +263,7 @@ async fn load_or_replace_credentials(
         return expired::from_log(dir, stored).await;
     }
     let mut managers = saved.others(stored.identity.node_id);
-    managers.extend(config.managers.iter().cloned());
+    managers.extend(saved.detours.values().chain(&config.managers).cloned());
     expired::at_start(dir, stored, managers).await
 }
 
@@ -380,9 +384,11 @@ fn description_amender(
     data_path: Option<String>,
     addresses: Addresses,
     stored_tls: watch::Receiver<Option<TlsInfo>>,
+    routed_tasks: Arc<ingress::Tasks>,
 ) -> Arc<dyn Fn(&mut NodeDescription) + Send + Sync> {
     let config = config.clone();
     let state_disk = crate::state_disk::StateDisk::default();
+    let advertised = addresses.advertised_label();
     let machine =
         config.executor.is_local().then(|| crate::machine_health::MachineHealth::new(&config));
     Arc::new(move |description| {
@@ -393,6 +399,10 @@ fn description_amender(
         let labels = &mut description.engine.labels;
         labels.extend(config.labels.iter().map(|(key, value)| (key.clone(), value.clone())));
         state_disk.describe(&config.state_dir, labels);
+        routed_tasks.unreached.describe(labels);
+        if let Some(ips) = &advertised {
+            EngineLabel::AdvertisedAddresses.set(labels, ips);
+        }
         if let Some(machine) = &machine {
             machine.describe(labels);
         }
@@ -404,6 +414,9 @@ fn description_amender(
 
         if config.executor.is_local() {
             description.engine.plugins.extend([Capability::Routes, Capability::ExtendedRoutes]);
+        }
+        if config.plane.get().is_some() {
+            description.engine.plugins.push(Capability::TunneledHop);
         }
         description.engine.plugins.push(Capability::StackCopies);
         description.tls_info = stored_tls.borrow().clone();
@@ -462,7 +475,13 @@ impl Parts {
 
         let metrics = serve_metrics(metrics_listener, &supervisor, routed_tasks.traffic.clone());
         let volume_runner = VolumeRunner::start(&config, &supervisor.dir, &agent, connect, stop);
-        let ingress = Box::pin(ingress::run(routed_tasks, listen, agent.channel()));
+        let ingress = Box::pin(ingress::run(
+            routed_tasks,
+            listen,
+            config.plane.clone(),
+            agent.channel(),
+            agent.amendment_changed(),
+        ));
         let reboots = Box::pin(crate::reboot::run(config.reboot.clone(), agent.channel()));
         let usage = usage::run(config.clone(), agent.processes(), agent.channel());
         let data_path = data_path::report(config.plane.clone(), data_path_addr, agent.channel());
@@ -528,6 +547,7 @@ impl Node {
                 data_path,
                 addresses.clone(),
                 supervisor.stored_tls(),
+                routed_tasks.clone(),
             ),
             examiner: Some(Arc::new(supervisor.doctor())),
             networks: Some(Arc::new(data_path::PlaneSink(config.plane.clone()))),
@@ -555,6 +575,7 @@ impl Node {
             is_new_cluster: matches!(config.start, Start::Init),
             starts_cleartext: matches!(config.start, Start::Init) && !config.data_path.encrypt,
             resumed: matches!(config.start, Start::Run { .. }),
+            joined_at: config.join_addr().map(str::to_owned),
             restored: startup.restored,
         })
     }
@@ -593,6 +614,12 @@ impl Node {
             }
         }
 
+        let facts = self.facts.clone();
+        let unreached_managers = match &self.joined_at {
+            Some(addr) => Box::pin(connect::unreached(&self.credentials, addr, facts)).await,
+            None => Vec::new(),
+        };
+
         let identity = self.credentials.identity();
         let has_open_networks = self.starts_cleartext && self.plane.get().is_some();
         Ok(Ready {
@@ -601,6 +628,7 @@ impl Node {
             role: identity.role,
             advertise_addr: self.addresses.advertise.clone(),
             other_addrs: data_path::alternatives(&self.addresses),
+            unreached_managers,
             exposed_addr: if has_open_networks { data_path::public_address() } else { None },
             join_tokens: self.join_tokens(),
             unlock_key: if self.is_new_cluster { self.key_store.unlock_key() } else { None },
