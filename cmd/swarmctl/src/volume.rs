@@ -7,6 +7,7 @@ pub(crate) mod moves;
 mod names;
 pub(crate) mod operation;
 mod promote;
+pub(crate) mod removed;
 mod replication;
 pub(crate) mod rm;
 mod show;
@@ -29,6 +30,9 @@ pub(crate) enum Command {
     /// List named volumes and the nodes that hold them
     #[command(alias = "list")]
     Ls {
+        /// List the removed volumes that can still be undeleted
+        #[arg(long)]
+        removed: bool,
         #[command(flatten)]
         list: ListArgs,
     },
@@ -55,9 +59,11 @@ pub(crate) enum Command {
     Backup(create::BackupArgs),
     /// Replace the data of a volume with a backup, on any node, and restart its tasks there
     Restore(restore::RestoreArgs),
-    /// Delete volumes and their data
+    /// Remove volumes; their data is deleted after 72 hours, or the period that an admin has set
     #[command(alias = "remove")]
     Rm(rm::RmArgs),
+    /// Bring removed volumes back, and restart their tasks on them
+    Undelete(removed::UndeleteArgs),
 }
 
 /// Flags of `volume pin`.
@@ -83,7 +89,8 @@ pub(crate) struct PinArgs {
 /// Runs a `volume` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
-        Command::Ls { list } => show::ls(client, &list).await,
+        Command::Ls { list, removed: false } => show::ls(client, &list).await,
+        Command::Ls { list, removed: true } => removed::ls(client, &list).await,
         Command::Inspect { volumes, args } => {
             let mut found = Vec::new();
             for name in &volumes {
@@ -98,7 +105,8 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Replication(command) => Box::pin(replication::run(client, command)).await,
         Command::Backup(args) => Box::pin(create::run(client, args)).await,
         Command::Restore(args) => Box::pin(restore::run(client, args)).await,
-        Command::Rm(args) => rm::run(client, &args).await,
+        Command::Rm(args) => Box::pin(rm::run(client, &args)).await,
+        Command::Undelete(args) => Box::pin(removed::undelete(client, args)).await,
     }
 }
 

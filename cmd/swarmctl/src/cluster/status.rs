@@ -265,6 +265,7 @@ fn value(status: &StatusResponse) -> Value {
         "FeatureLevelWaitsFor": status.feature_level_waits_for,
         "VolumePolicy": if pins_volumes(status) { "pin" } else { "warn" },
         "RemoveDownNodesAfterSeconds": status.remove_down_nodes_after_secs,
+        "KeepRemovedSeconds": status.keep_removed_secs,
         "TablesDifferSince": Some(status.tables_differ_since).filter(|version| *version > 0),
         "Version": status.version,
         "Disk": disk,

@@ -10,8 +10,8 @@ use types::options::ClusterOptions;
 use types::user_port::{self, UserPort};
 use wire::api::{self, ClusterSpec};
 use wire::swarm::v1::{
-    SetImagePolicyRequest, SetNodeRemovalRequest, SetRebootWindowRequest, SetVolumePolicyRequest,
-    VolumePolicy,
+    SetImagePolicyRequest, SetKeepRemovedRequest, SetNodeRemovalRequest, SetRebootWindowRequest,
+    SetVolumePolicyRequest, VolumePolicy,
 };
 
 use super::unlock_key_change::{KeyChange, KeyChangeReason};
@@ -84,6 +84,9 @@ pub(crate) struct UpdateArgs {
     /// Keep a copy of each service's registry image on the managers, for registry outages
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     keep_images: Option<bool>,
+    /// How long removed volumes can be undeleted (default: 72h); 0 deletes them at once
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
+    keep_removed: Option<Duration>,
     /// Remove workers that have been down for this long and hold no volumes; 0 keeps all nodes
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     remove_down_nodes_after: Option<Duration>,
@@ -131,6 +134,7 @@ async fn apply(client: &Client, args: &UpdateArgs) -> Result<()> {
     let has_new_policy = set_volume_policy(client, args).await?;
     let mut has_new_policy = set_image_policy(client, args).await? || has_new_policy;
     has_new_policy |= set_node_removal(client, args).await?;
+    has_new_policy |= set_keep_removed(client, args).await?;
     if let Some(value) = &args.encrypt_traffic {
         has_new_policy |= Box::pin(super::encryption::set(client, value)).await?;
     }
@@ -188,6 +192,18 @@ async fn set_node_removal(client: &Client, args: &UpdateArgs) -> Result<bool> {
     let mut cluster = client.cluster();
     let set = cluster.set_node_removal(SetNodeRemovalRequest { after_secs });
     Ok(call("set --remove-down-nodes-after", set).await?.changed)
+}
+
+/// Applies `--keep-removed` if it was given. Returns whether the setting changed.
+async fn set_keep_removed(client: &Client, args: &UpdateArgs) -> Result<bool> {
+    let Some(period) = args.keep_removed else {
+        return Ok(false);
+    };
+    // Round up, because 0 seconds would keep nothing.
+    let period_secs = period.as_secs().saturating_add(u64::from(period.subsec_nanos() > 0));
+    let mut volumes = client.volumes();
+    let set = volumes.set_keep_removed(SetKeepRemovedRequest { period_secs });
+    Ok(call("set --keep-removed", set).await?.changed)
 }
 
 /// Rejects a feature level that is below the current one, or that no manager supports.

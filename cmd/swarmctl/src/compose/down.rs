@@ -6,6 +6,7 @@ use clap::Args;
 use deploy::release::with_lease;
 use types::level::STOPPED_SERVICES;
 use wire::api;
+use wire::swarm::v1::LocalVolume;
 
 use super::{Deployed, ProjectArgs, stop, volumes};
 use crate::client::Client;
@@ -26,7 +27,7 @@ pub(super) struct DownArgs {
     /// Also delete the named and anonymous volumes of the services, on all nodes
     #[arg(short, long)]
     volumes: bool,
-    /// Do not ask before deleting the volumes of a remote cluster
+    /// Do not ask before deleting volumes of a remote cluster that cannot be undeleted
     #[arg(short, long)]
     yes: bool,
     /// Only these services
@@ -78,12 +79,13 @@ async fn take_down(
 
     let removed: Vec<_> = services.iter().map(|service| service.name().to_owned()).collect();
     let kept: Vec<_> = kept.iter().map(|(name, _)| name.as_str()).collect();
-    let volumes = if args.volumes {
+    let found = if args.volumes {
         let owners = owners(&deployed, args);
         volumes::to_delete(client, &deployed, &owners, &removed, volumes::Scope::All).await?
     } else {
         Vec::new()
     };
+    let volumes: Vec<_> = found.iter().map(|volume| volume.name.clone()).collect();
 
     if dry_run {
         let services = removed.iter().map(|name| format!("- service {name}"));
@@ -92,7 +94,7 @@ async fn take_down(
     }
 
     if !args.yes {
-        confirm_deletion(client, &deployed.name, &volumes)?;
+        confirm_deletion(client, &deployed.name, &found)?;
     }
 
     if args.timeout.is_some() {
@@ -116,10 +118,12 @@ async fn take_down(
     volume::rm::from_all_nodes(client, volumes).await
 }
 
-/// Asks a person before the data of another machine is deleted, because the same command is routine
-/// in development. A script is never asked.
-fn confirm_deletion(client: &Client, project: &str, volumes: &[String]) -> Result<()> {
+/// Asks a person before the data of another machine is deleted for good, because the same command
+/// is routine in development. A script is never asked.
+fn confirm_deletion(client: &Client, project: &str, volumes: &[LocalVolume]) -> Result<()> {
     let Some(url) = client.remote_url() else { return Ok(()) };
+    let is_final = |volume: &&LocalVolume| volume.locations.iter().any(|at| !at.can_undo_removal);
+    let volumes: Vec<_> = volumes.iter().filter(is_final).map(|volume| &volume.name).collect();
     if volumes.is_empty() || !stdin().is_terminal() || !stderr().is_terminal() {
         return Ok(());
     }

@@ -62,10 +62,12 @@ pub(super) async fn run(
     }
 
     let names: Vec<_> = services.iter().map(|service| service.name().to_owned()).collect();
-    let volumes = if args.volumes {
+    let volumes: Vec<_> = if args.volumes {
         deployed.services.retain(|_, service| services.contains(service));
         let owners: Vec<_> = deployed.services.keys().map(String::as_str).collect();
-        volumes::to_delete(client, &deployed, &owners, &names, Scope::Anonymous).await?
+        let found =
+            volumes::to_delete(client, &deployed, &owners, &names, Scope::Anonymous).await?;
+        found.into_iter().map(|volume| volume.name).collect()
     } else {
         Vec::new()
     };

@@ -1,7 +1,7 @@
 //! The volumes that `compose down --volumes` and `compose rm --volumes` delete.
 
 use compose::VolumeName;
-use wire::swarm::v1::ListLocalVolumesRequest;
+use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume};
 
 use super::{Deployed, report};
 use crate::client::Client;
@@ -23,7 +23,7 @@ pub(super) async fn to_delete(
     owners: &[&str],
     removed: &[String],
     scope: Scope,
-) -> Result<Vec<String>> {
+) -> Result<Vec<LocalVolume>> {
     let mut names = Vec::new();
     for owner in owners {
         names.extend(match scope {
@@ -48,7 +48,7 @@ pub(super) async fn to_delete(
                 "warning: volume {} is kept, because service {user} uses it",
                 volume.name
             )),
-            None => to_delete.push(volume.name),
+            None => to_delete.push(volume),
         }
     }
     Ok(to_delete)

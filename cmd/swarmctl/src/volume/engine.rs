@@ -4,6 +4,7 @@ use manager_client::node_engine::{request, send};
 use serde_json::{Value, json};
 use tonic::{Response, Status};
 use types::naming::LABEL_SERVICE_ID;
+use types::removal::{KEPT_UNTIL_HEADER, NOW_QUERY};
 use wire::swarm::v1::VolumeLocation;
 
 use crate::client::Client;
@@ -17,19 +18,33 @@ pub(super) struct NotDeleted {
     pub(super) why: String,
 }
 
-/// Asks the engine of a node to delete a volume. One that does not exist counts as deleted.
+/// A volume that its engine no longer has.
+pub(super) struct Deleted {
+    /// Until when its data is kept, if it is.
+    pub(super) kept_until_ns: Option<u64>,
+}
+
+/// Asks the engine of a node to delete a volume. One that does not exist counts as deleted. The
+/// leader has the data kept for a while, unless it is to go `now`.
 pub(super) async fn delete(
     client: &Client,
     name: &str,
     at: &VolumeLocation,
-) -> Result<Response<Result<(), NotDeleted>>, Status> {
+    now: bool,
+) -> Result<Response<Result<Deleted, NotDeleted>>, Status> {
     if !at.node_is_up {
         return Err(Status::unavailable("its node is unavailable"));
     }
-    let delete = request(&at.node_id, "DELETE", format!("volumes/{name}"));
+    let mut delete = request(&at.node_id, "DELETE", format!("volumes/{name}"));
+    if now {
+        NOW_QUERY.clone_into(&mut delete.query);
+    }
+
     let answer = send(client, delete, None).await?.into_inner();
+    let kept_until = answer.headers.iter().find(|header| header.name == KEPT_UNTIL_HEADER);
+    let kept_until_ns = kept_until.and_then(|header| header.value.parse().ok());
     Ok(Response::new(match answer.status {
-        204 | 404 => Ok(()),
+        204 | 404 => Ok(Deleted { kept_until_ns }),
         status => Err(NotDeleted { is_in_use: status == IN_USE, why: answer.message() }),
     }))
 }

@@ -4,7 +4,7 @@ use manager_client::operation;
 use wire::swarm::v1::{OperationPhase, OperationStatus, StartOperationRequest};
 
 use crate::client::{Client, call};
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::out::{self, human};
 
 pub(super) use manager_client::operation::list as list_operations;
@@ -46,6 +46,13 @@ pub(crate) async fn follow(
     operation::follow(client, attempt, status, report).await
 }
 
+/// Waits until the operation with this ID has succeeded.
+pub(super) async fn follow_id(client: &Client, attempt: &str, id: &str) -> Result<OperationStatus> {
+    let found = list_operations(client, id).await?.pop();
+    let missing = || CliError::NoSuch { kind: "operation", wanted: id.to_owned() };
+    follow(client, attempt, found.ok_or_else(missing)?).await
+}
+
 fn describe_step(status: &OperationStatus) -> Option<String> {
     let OperationStatus { id, hostname: node, .. } = status;
     let kind = status.kind.as_str();
@@ -68,6 +75,10 @@ fn describe_step(status: &OperationStatus) -> Option<String> {
         ("move", OperationPhase::Running) => progress(status),
         ("move", OperationPhase::Stopping) => Some("copied; stopping the tasks".to_owned()),
         ("move", OperationPhase::Swapping) => Some("copying the last changes".to_owned()),
+        ("undelete" | "removal", OperationPhase::Stopping) => {
+            Some("stopping the volume's tasks".to_owned())
+        }
+        ("removal", OperationPhase::Swapping) => Some(format!("saving the data on node {node}")),
         (_, OperationPhase::Stopping) => Some("downloaded; stopping the volume's tasks".to_owned()),
         _ => None,
     }

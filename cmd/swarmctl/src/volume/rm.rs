@@ -1,19 +1,21 @@
 //! `volume rm`: deletes the data on the nodes, then releases the claims. In this order, a failure
 //! never leaves data that no claim protects. A replicated volume is only released, and its nodes
-//! then delete their copies.
+//! then delete their copies. In both cases, the leader has the data kept for a while if it can.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use futures_util::{StreamExt, stream};
 use manager_client::replication;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Response, Status as CallStatus};
+use tonic::{Code, Response, Status as CallStatus};
 use wire::swarm::v1::volume_location::Status;
 use wire::swarm::v1::{ReleaseVolumeRequest, VolumeLocation};
 
-use super::engine::{self, NotDeleted};
-use super::host_paths;
+use super::engine::{self, Deleted, NotDeleted};
+use super::{host_paths, operation, removed};
 use crate::client::{CALL_TIMEOUT, Client, call, map_transport_error};
 use crate::error::{CliError, Result};
 use crate::out;
@@ -35,6 +37,9 @@ const DELETION_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long an engine may take to delete the files of a volume.
 const ENGINE_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 
+/// How many volumes of a project are removed at the same time.
+const CONCURRENT_MAX: usize = 8;
+
 /// Flags of `volume rm`.
 #[derive(Debug, Default, Args)]
 pub(crate) struct RmArgs {
@@ -48,6 +53,10 @@ pub(crate) struct RmArgs {
     /// copies of a replicated volume are deleted
     #[arg(short, long)]
     force: bool,
+    /// Delete the data at once, so that it cannot be undeleted; also takes a removed volume's
+    /// spare, as `volume ls --removed --format '{{.Spare}}'` prints it (admins only)
+    #[arg(long)]
+    now: bool,
     /// Volume names, or absolute host paths, whose data is never deleted
     #[arg(required = true, value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
     volumes: Vec<String>,
@@ -57,8 +66,11 @@ pub(super) async fn run(client: &Client, args: &RmArgs) -> Result<()> {
     let mut errors = Vec::new();
     for argument in &args.volumes {
         let removed = async {
+            if args.now && types::removal::is_spare(argument) {
+                return give_up(client, argument).await.map(|()| argument.clone());
+            }
             let name = names::resolve_path(client, argument).await?;
-            remove(client, &name, args).await.map(|()| name)
+            Box::pin(remove(client, &name, args)).await.map(|()| name)
         };
         match removed.await {
             Ok(name) => out::print(&name)?,
@@ -74,14 +86,24 @@ pub(super) async fn run(client: &Client, args: &RmArgs) -> Result<()> {
 /// If a copy cannot be deleted; the other volumes are deleted nevertheless.
 pub(crate) async fn from_all_nodes(client: &Client, volumes: Vec<String>) -> Result<()> {
     let args = RmArgs { all_nodes: true, ..RmArgs::default() };
+    let removals: Vec<_> =
+        volumes.iter().map(|name| Box::pin(remove(client, name, &args))).collect();
+    let results: Vec<_> = stream::iter(removals).buffered(CONCURRENT_MAX).collect().await;
+
     let mut errors = Vec::new();
-    for name in &volumes {
-        match remove(client, name, &args).await {
+    for (name, result) in volumes.iter().zip(results) {
+        match result {
             Ok(()) => out::print(name)?,
             Err(error) => errors.push(explain_lost_copy(client, name).await.unwrap_or(error)),
         }
     }
     combine_errors(errors)
+}
+
+/// Has the spare of a removed volume deleted before its time.
+async fn give_up(client: &Client, spare: &str) -> Result<()> {
+    let request = ReleaseVolumeRequest { name: spare.to_owned(), now: true, ..Default::default() };
+    call(&format!("remove volume {spare}"), client.volumes().release(request)).await.map(drop)
 }
 
 /// Returns the error for a volume with a copy on a node that is down. The leader's hint names only
@@ -108,6 +130,7 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
             node_id: if is_replica(location) { String::new() } else { location.node_id.clone() },
             force: args.force,
             dry_run,
+            now: args.now,
         };
         call(&attempt, client.volumes().release(request)).await
     };
@@ -117,32 +140,13 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
         release(location, true).await?;
     }
 
+    // The copies on several nodes have much the same notes.
+    let mut notes = BTreeSet::new();
     for location in locations.iter().filter(|location| !is_replica(location)) {
-        let path = if location.node_is_up {
-            host_paths::path_on(client, &location.node_id, name).await
-        } else {
-            None
-        };
-        match delete_when_unused(client, &attempt, name, location).await {
-            Ok(Ok(())) => {}
-            Ok(Err(NotDeleted { is_in_use, mut why })) => {
-                let node = &location.hostname;
-                if is_in_use {
-                    why.push_str("\nhint: remove these containers on that node first");
-                }
-                return Err(CliError::Failed(format!("cannot {attempt} on node {node}: {why}")));
-            }
-            Err(_) if args.force => out::note(&format!(
-                "warning: the data of volume {name} was not deleted on node {}",
-                location.hostname
-            )),
-            Err(error) => return Err(error),
-        }
-
+        let note = Box::pin(delete_copy(client, &attempt, name, location, args)).await?;
         release(location, false).await?;
-        if let Some(path) = path {
-            let node = &location.hostname;
-            out::note(&format!("the data stays in {path} on node {node}"));
+        if let Some(note) = note.filter(|note| notes.insert(note.clone())) {
+            out::note(&note);
         }
     }
 
@@ -151,10 +155,73 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
             let _best_effort =
                 call(&attempt, engine::remove_ended_tasks(client, name, location)).await;
         }
-        release(primary, false).await?;
+
+        let released = release(primary, false).await?;
+        let mut kept_until_ns = None;
+        if !released.operation_id.is_empty() {
+            let saved = Box::pin(operation::follow_id(client, &attempt, &released.operation_id));
+            let has_data = saved.await?.outcome.is_some_and(|one| !one.previous_volume.is_empty());
+            kept_until_ns = has_data.then_some(released.kept_until_ns);
+        }
+
         wait_for_deletion(client, name, &pair).await;
+        if let Some(note) = undo_note(name, primary, &Deleted { kept_until_ns }, args) {
+            out::note(&note);
+        }
     }
     Ok(())
+}
+
+/// Deletes a copy that is not replicated, and returns the note about its data.
+async fn delete_copy(
+    client: &Client,
+    attempt: &str,
+    name: &str,
+    location: &VolumeLocation,
+    args: &RmArgs,
+) -> Result<Option<String>> {
+    let node = &location.hostname;
+    // A volume that can be undeleted is no host path.
+    let path = if location.node_is_up && !location.can_undo_removal {
+        host_paths::path_on(client, &location.node_id, name).await
+    } else {
+        None
+    };
+
+    match delete_when_unused(client, attempt, name, location, args.now).await {
+        Ok(Ok(deleted)) => Ok(match path {
+            Some(path) => Some(format!("the data stays in {path} on node {node}")),
+            None => undo_note(name, location, &deleted, args),
+        }),
+        Ok(Err(NotDeleted { is_in_use, mut why })) => {
+            if is_in_use {
+                why.push_str("\nhint: remove these containers on that node first");
+            }
+            Err(CliError::Failed(format!("cannot {attempt} on node {node}: {why}")))
+        }
+        // A deployer's `--now` is refused, and that is no reason to forget the volume.
+        Err(error @ CliError::Call { code: Code::PermissionDenied, .. }) => Err(error),
+        Err(_) if args.force => {
+            Ok(Some(format!("warning: the data of volume {name} was not deleted on node {node}")))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Says whether a removal can be undone, unless the volume was empty or the user has decided that.
+fn undo_note(name: &str, at: &VolumeLocation, deleted: &Deleted, args: &RmArgs) -> Option<String> {
+    if let Some(until) = deleted.kept_until_ns {
+        return Some(removed::kept_note(name, until));
+    }
+    if args.now || at.can_undo_removal {
+        return None;
+    }
+
+    let why = match at.no_undo_reason.as_str() {
+        "" => "the managers need swarmd 0.7.0 or later",
+        reason => reason,
+    };
+    Some(format!("note: there is no undo for {name}: {why}"))
 }
 
 /// Whether a location is one of the two copies of a replicated volume.
@@ -223,11 +290,12 @@ async fn delete_when_unused(
     attempt: &str,
     name: &str,
     at: &VolumeLocation,
-) -> Result<Result<(), NotDeleted>> {
+    now: bool,
+) -> Result<Result<Deleted, NotDeleted>> {
     let until = Instant::now() + IN_USE_TIME_MAX;
     let mut pause = IN_USE_PAUSE_MIN;
     loop {
-        match Box::pin(delete_patiently(client, attempt, name, at)).await? {
+        match Box::pin(delete_patiently(client, attempt, name, at, now)).await? {
             Err(refusal) if refusal.is_in_use && Instant::now() < until => {
                 // If this fails or is not allowed, the next refusal names the containers.
                 let _best_effort =
@@ -245,12 +313,13 @@ async fn delete_patiently(
     attempt: &str,
     name: &str,
     at: &VolumeLocation,
-) -> Result<Result<(), NotDeleted>> {
+    now: bool,
+) -> Result<Result<Deleted, NotDeleted>> {
     let node = &at.hostname;
     let notice = format!(
         "node {node} is still deleting volume {name}; if you interrupt this, remove it again"
     );
-    let answer = await_deletion(engine::delete(client, name, at), &notice).await;
+    let answer = await_deletion(engine::delete(client, name, at, now), &notice).await;
     answer.map_err(|status| CliError::call(attempt, &map_transport_error(status)))
 }
 

@@ -12,6 +12,7 @@
 
 mod adoption;
 mod attempt;
+mod backup_changes;
 mod compat;
 mod copies;
 mod endpoints;
@@ -42,6 +43,7 @@ use control_base::crud;
 use control_base::error::ControlError;
 use control_base::stacks::owner;
 use types::access::{Login, Owned, Role, Stack};
+use types::id::StackId;
 use types::image::Manifest;
 use types::{Service, Task, Timestamp};
 use wire::swarm::v1::exec_input::Input;
@@ -214,6 +216,9 @@ impl Principal {
             }
             Some(Input::Request(request)) => match deleted_volume(request) {
                 Some(name) => self.require_volume(state, name),
+                None if request.query == types::removal::NOW_QUERY => {
+                    forbid("only an admin may delete a volume without keeping it".to_owned())
+                }
                 None => forbid("only an admin may send requests to an engine".to_owned()),
             },
             _ => forbid("only an admin may examine a node".to_owned()),
@@ -248,6 +253,14 @@ impl Principal {
     pub fn may_push(&self, state: &State, manifest: &Manifest) -> Result<()> {
         if self.is_confined() { push::authorize(state, self, manifest).map(drop) } else { Ok(()) }
     }
+}
+
+/// Returns the stack that owns a volume.
+pub fn stack_of_volume(state: &State, name: &str) -> Option<StackId> {
+    let owns = |stack: &Stack| {
+        stack.owned.volumes.contains(name) || image_volumes::is_owned(state, stack, name)
+    };
+    state.stacks().iter().find(|stack| owns(stack)).map(|stack| stack.id)
 }
 
 fn runs_host_processes(node: &types::Node) -> bool {

@@ -234,6 +234,8 @@ impl<'a> Mask<'a> {
                 *message = errors::without_location(message, &target.location)
             }
             None if is_own && row.target.is_empty() => {}
+            // The leader has written it.
+            None if row.as_removed_volume().is_some() => {}
             // It may quote a dump command, or the location of a target.
             _ => hide(message),
         }

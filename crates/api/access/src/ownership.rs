@@ -26,8 +26,8 @@ use types::operation::OperationKind;
 use types::{Inventory, Operation, Service, ServiceSpec, StoredImage};
 
 use super::{
-    Principal, Result, copies, endpoints, forbid, image_volumes, not_yours, objects, push, quota,
-    reuse, runs_host_processes,
+    Principal, Result, backup_changes, copies, endpoints, forbid, image_volumes, not_yours,
+    objects, push, quota, reuse, runs_host_processes,
 };
 
 /// Maximum number of objects in one stack. Each new one rewrites the whole record.
@@ -254,6 +254,9 @@ impl<'a> Authorizer<'a> {
         let stack =
             self.assign_stack(diff, |owned| &owned.services, |owned| &mut owned.services)?;
         self.keep_repository(diff)?;
+        if let Some(stack) = &stack {
+            backup_changes::record(self.draft, self.principal, stack, diff)?;
+        }
         if let Some((stack, old)) = stack.as_ref().zip(diff.old.as_ref())
             && types::image_volume::are_kept(&old.spec)
         {
@@ -440,6 +443,10 @@ impl<'a> Authorizer<'a> {
             return self.record_spare(operation);
         }
 
+        if operation.work.is_removal_or_undelete() {
+            return self.authorize_removal(diff);
+        }
+
         // Other work may involve more volumes than the one that it names.
         let work = &operation.work;
         if !matches!(
@@ -473,6 +480,35 @@ impl<'a> Authorizer<'a> {
         }
 
         // A backup of the cluster state has an empty volume name, which no stack owns.
+        self.require_plain_volume(volume)
+    }
+
+    /// Lets a deployer start and cancel the removals and undeletes of their volumes. The record of
+    /// a removed volume is out of their reach.
+    fn authorize_removal(&mut self, diff: &Diff<Operation>) -> Result<()> {
+        let before = self.before;
+        let operation = diff.latest();
+        let volume = &operation.volume;
+        if diff.old.as_ref().is_some_and(|old| !old.is_active()) {
+            return forbid("only an admin may delete a removed volume before its time".to_owned());
+        }
+
+        let Some(undelete) = operation.as_undelete() else {
+            if diff.old.is_none() && before.replication_group_of(volume).is_some() {
+                return forbid("only an admin may remove a replicated volume".to_owned());
+            }
+            return self.principal.require_volume(before, volume);
+        };
+
+        // The name may have gone to another stack since the removal.
+        let removal = before.operations().get(undelete.removal).and_then(|one| one.as_removal());
+        let stack = removal.and_then(|removal| before.stacks().get(removal.stack?));
+        let Some(stack) = stack.filter(|stack| self.principal.has(stack)) else {
+            return not_yours("removed volume", volume);
+        };
+        if types::image_volume::parse(volume).is_none() && is_new_volume(before, volume) {
+            return self.claim_volume(stack.name(), volume);
+        }
         self.require_plain_volume(volume)
     }
 

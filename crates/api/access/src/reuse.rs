@@ -89,13 +89,17 @@ fn is_abandoned(state: &State, stack: &Stack) -> bool {
         && !has_volumes(state, stack)
 }
 
-/// The record also lists the volumes that have been removed.
+/// The record also lists the volumes that are gone. One that can still come back counts.
 fn has_volumes(state: &State, stack: &Stack) -> bool {
     let claimed = state.claims().iter().map(|claim| &claim.volume);
     let reported = state.inventories().iter().flat_map(|row| row.local.iter().chain(&row.shared));
-    claimed.chain(reported).any(|name| {
+    let is_own = |name: &String| {
         stack.owned.volumes.contains(name) || image_volumes::is_owned(state, stack, name)
-    })
+    };
+    let mut removed = state.removed_volumes().map(|(_, removal)| removal);
+
+    claimed.chain(reported).any(is_own)
+        || removed.any(|removal| removal.stack == Some(stack.id) && removal.can_be_undone())
 }
 
 fn describe_grants(stack: &Stack) -> String {

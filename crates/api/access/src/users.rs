@@ -202,6 +202,7 @@ pub fn ensure_stack(draft: &mut Draft, name: &str, entropy: &mut dyn Entropy) ->
         ports: BTreeSet::new(),
         logins: BTreeSet::new(),
         quota: Quota::default(),
+        backup_changes: types::backup::SettingsChanges::default(),
         owned: Owned::default(),
         previews: types::copies::PreviewGrant::default(),
         copy: None,

@@ -14,6 +14,7 @@ pub mod generations;
 mod groups;
 mod list;
 mod problems;
+pub mod removal;
 pub mod replication;
 
 use std::collections::BTreeSet;
@@ -105,7 +106,9 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         return Err(ControlError::not_found(Kind::Node, node));
     }
 
-    let local: BTreeSet<_> = request.local.into_iter().collect();
+    // A node of an earlier release takes the spare of a removed volume for an ordinary one.
+    let mut local: BTreeSet<_> = request.local.into_iter().collect();
+    local.retain(|name| !types::removal::is_spare(name));
     let mut empty = BTreeSet::new();
     if state.feature_level() >= types::level::ADMISSION {
         empty.extend(request.empty.into_iter().filter(|name| local.contains(name)));
@@ -301,6 +304,7 @@ pub fn release(draft: &mut Draft, request: &pb::ReleaseVolumeRequest) -> Result<
     if group.is_some() {
         replication::remove(draft, name)?;
     }
+    removal::abandon(draft, name, &nodes)?;
     for action in forget_volume(&state, name, &nodes) {
         crud::run(draft, action)?;
     }

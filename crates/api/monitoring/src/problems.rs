@@ -70,6 +70,7 @@ pub fn list(state: &State, managers: &Managers, now: Timestamp) -> Vec<Problem> 
     }
     problems.extend(super::member_sets::problems(state, now));
     problems.extend(of_data(state, now));
+    problems.extend(super::removed_volumes::problems(state));
     problems.extend(of_ingress(state, now));
     problems.extend(of_addresses(state));
     problems.extend(super::downgrades::problems(state, now));

@@ -285,6 +285,7 @@ fn target() -> Target {
         password: SecretBytes::new(&b"password"[..]),
         cron: "@yearly".to_owned(),
         check_cron: CHECKS_OFF.to_owned(),
+        floor: None,
         time_zone: String::new(),
         retention: Retention::default(),
         has_cluster_state: false,

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use types::backup::Retention;
 use types::claim::{EXCLUSIVE_LABEL, PIN_LABEL};
 use types::container::{Mount, MountKind};
 use types::host_path;
@@ -44,6 +45,15 @@ pub enum Effect {
     },
     /// The data loses a protection.
     ProtectionEnded(Data, Protection),
+    /// Fewer backups of the data are kept.
+    RetentionShortened {
+        /// The data.
+        data: Data,
+        /// What was kept, with the floor of the target.
+        from: Retention,
+        /// What is kept from now on.
+        to: Retention,
+    },
     /// The data keeps a protection that the wanted spec lacks.
     ProtectionKept(Data, Protection),
     /// The service begins to write to a volume that another project writes to.
@@ -143,6 +153,12 @@ impl fmt::Display for Effect {
             Self::ProtectionEnded(data, protection) => {
                 write!(f, "{data} loses {}", describe(*protection))
             }
+            Self::RetentionShortened { data, from, to } => write!(
+                f,
+                "{data} keeps the backups {to} instead of {from}, so up to {} of them will be \
+                 deleted",
+                from.surplus_over(*to)
+            ),
             Self::ProtectionKept(data @ Data::HostPath(_), protection) => write!(
                 f,
                 "{data} keeps {}; to end that, change the mount with swarmctl",

@@ -16,6 +16,7 @@ mod images;
 pub mod left_data;
 mod logins;
 mod other_projects;
+mod retention;
 pub mod returned_data;
 pub mod routes;
 #[cfg(test)]
@@ -80,6 +81,7 @@ pub fn review(before: &State, after: &State, changes: &[ServiceChange<'_>]) -> V
         let mut effects = data::left(before, after, change);
         effects.extend(data::unprotected(after, change));
         effects.extend(data::unprotected_images(before, after, change));
+        effects.extend(retention::shortened(before, after, change));
         effects.extend(other_projects::shared(after, change));
         effects.extend(images::downgrade(before, after, change));
         effects.extend(logins::weakened(before, after, change));

@@ -147,6 +147,7 @@ fn service_level(service: &types::Service) -> Option<u32> {
 /// Returns the level of the fields that an object has gained after its kind was introduced.
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
+        _ if has_undelete(object) => Some(types::level::UNDELETE),
         _ if has_writers(object) => Some(types::level::WRITERS),
         Object::Cluster(cluster) if !cluster.mutes.is_empty() => Some(types::level::MUTES),
         Object::Cluster(cluster) if cluster.kept_logs != Default::default() => {
@@ -232,6 +233,18 @@ fn has_writers(object: &Object) -> bool {
                 || operation.as_snapshot().is_some_and(|work| {
                     work.is_outside_release || !work.earlier_attempts.is_empty()
                 })
+        }
+        _ => false,
+    }
+}
+
+fn has_undelete(object: &Object) -> bool {
+    match object {
+        Object::Cluster(cluster) => cluster.keep_removed.is_some(),
+        Object::Target(target) => target.floor.is_some(),
+        Object::Stack(stack) => stack.backup_changes != types::backup::SettingsChanges::default(),
+        Object::Operation(operation) => {
+            operation.work.is_removal_or_undelete() || operation.outcome.is_in_use
         }
         _ => false,
     }

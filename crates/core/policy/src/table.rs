@@ -196,11 +196,11 @@ pub const TABLE: &[Row] = rows! {
         OPERATORS Leader: SetEncryption RotateTrafficKeys;
     }
     "swarm.v1.Volumes" {
-        VIEWERS Read: List;
-        DEPLOYERS Leader: Release;
-        OPERATORS Leader: Pin SetPolicy;
+        VIEWERS Read: List ListRemoved;
+        DEPLOYERS Leader: Release Undelete;
+        OPERATORS Leader: Pin SetPolicy SetKeepRemoved;
         // A node reports only its own volumes: the service takes the node from the certificate.
-        MEMBERS Leader: Report CheckStart ReportDeletion;
+        MEMBERS Leader: Report CheckStart ReportDeletion ReportSpare;
     }
     "swarm.v1.Mirrors" {
         VIEWERS Read: List;

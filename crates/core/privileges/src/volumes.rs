@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use control_base::stacks::owner;
-use types::{Service, ServiceSpec};
+use types::operation::OperationKind;
+use types::{Operation, Service, ServiceSpec};
 
 use super::spec;
 
@@ -18,7 +19,9 @@ pub fn plain_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &String> {
 
 /// Whether nothing in the cluster knows a volume of this name.
 pub fn is_new_volume(state: &State, name: &str) -> bool {
-    owner(state, |owned| owned.volumes.contains(name)).is_none() && !is_in_use(state, name)
+    owner(state, |owned| owned.volumes.contains(name)).is_none()
+        && !is_in_use(state, name)
+        && !types::removal::is_spare(name)
 }
 
 /// Whether a claim, a node, an operation or a service has a volume of this name.
@@ -28,6 +31,16 @@ pub fn is_in_use(state: &State, name: &str) -> bool {
     };
     state.claims_of(name).next().is_some()
         || state.inventories().iter().any(|inventory| inventory.contains(name))
-        || state.operations().iter().any(|operation| operation.volume == name)
+        || state.operations().iter().any(|one| one.volume == name && shows_data(one))
         || state.services().iter().any(mounts_volume)
+}
+
+/// Whether an operation shows that its volume has data. A deploy lists the backups of a volume that
+/// does not exist yet, and a removed volume belongs to its record instead of its name.
+fn shows_data(operation: &Operation) -> bool {
+    match operation.work {
+        OperationKind::List | OperationKind::Verify(_) => false,
+        OperationKind::Removal(_) | OperationKind::Undelete(_) => operation.is_active(),
+        _ => true,
+    }
 }

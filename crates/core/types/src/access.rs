@@ -143,6 +143,8 @@ pub struct Stack {
     pub quota: Quota,
     /// Its objects.
     pub owned: Owned,
+    /// The changes of its backup settings.
+    pub backup_changes: crate::backup::SettingsChanges,
     /// What its previews may use.
     pub previews: PreviewGrant,
     /// Set if it is a preview of another stack, or serves its drills.

@@ -88,6 +88,8 @@ table! {
         StoredContent => (FEATURE, "volume-content"),
         /// It takes local snapshots.
         LocalSnapshots => (FEATURE, "local-snapshots"),
+        /// It keeps removed volumes, and the backups from before a change of their settings.
+        Undelete => (FEATURE, "undelete"),
         /// It treats host paths as volumes.
         HostPaths => (FEATURE, "host-path"),
         /// It supports run options.
@@ -284,6 +286,7 @@ mod tests {
         (Capability::SeededVolumes, "Feature", "volume-seed"),
         (Capability::StoredContent, "Feature", "volume-content"),
         (Capability::LocalSnapshots, "Feature", "local-snapshots"),
+        (Capability::Undelete, "Feature", "undelete"),
         (Capability::HostPaths, "Feature", "host-path"),
         (Capability::RunOptions, "Feature", "run-options"),
         (Capability::SharedNetworks, "Feature", "shared-networks"),

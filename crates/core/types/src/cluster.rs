@@ -123,6 +123,8 @@ pub struct Cluster {
     pub reboots: Reboots,
     /// Whether managers keep a copy of the registry images of services.
     pub keep_images: bool,
+    /// How long removed volumes are kept; `None` for the default, and zero for not at all.
+    pub keep_removed: Option<Duration>,
     /// After how long a worker that is down and holds no data is removed; `None` for never.
     pub remove_down_nodes_after: Option<Duration>,
 }
@@ -152,6 +154,7 @@ impl Cluster {
             recoveries: 0,
             reboots: Reboots::default(),
             keep_images: false,
+            keep_removed: None,
             remove_down_nodes_after: None,
         }
     }

@@ -236,6 +236,10 @@ pub const WRITERS: u32 = 6;
 /// A listing of the cluster state's backups names all repositories of its target.
 pub const REPOSITORY_LISTS: u32 = 6;
 
+/// Removed volumes are kept for a while. A target has a floor for retention, and a stack records
+/// when a deployer has changed its backup settings.
+pub const UNDELETE: u32 = 7;
+
 /// A stack may be a preview or serve drills, and may be granted previews.
 pub const STACK_COPIES: u32 = 6;
 

@@ -108,6 +108,6 @@ pub use task_state::{Actor, TaskState};
 pub use time::Timestamp;
 pub use timers::Timers;
 pub use volumes::{
-    backup, claim, generation, host_path, image_volume, local_snapshot, operation, replication,
-    seed, snapshot_choice, writer,
+    backup, claim, generation, host_path, image_volume, local_snapshot, operation, removal,
+    replication, seed, snapshot_choice, writer,
 };

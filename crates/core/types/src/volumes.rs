@@ -8,6 +8,7 @@ pub mod host_path;
 pub mod image_volume;
 pub mod local_snapshot;
 pub mod operation;
+pub mod removal;
 pub mod replication;
 pub mod seed;
 pub mod snapshot_choice;

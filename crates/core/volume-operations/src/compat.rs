@@ -8,6 +8,7 @@ use types::operation::{Integrity, OperationKind, OperationOutcome, Phase};
 pub(crate) fn first_release_with(work: &OperationKind) -> &'static str {
     match work {
         OperationKind::Verify(_) => "0.4.0",
+        OperationKind::Removal(_) | OperationKind::Undelete(_) => "0.7.0",
         _ => "0.3.0",
     }
 }

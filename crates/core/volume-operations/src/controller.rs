@@ -20,7 +20,7 @@ use crate::history::History;
 use crate::progress::fail;
 use crate::schedule::has_settings;
 use crate::state_backups::awaits_absent_manager;
-use crate::{checks, compat, due, restore_group, snapshots};
+use crate::{checks, compat, due, removal, restore_group, snapshots};
 
 /// How long a node may take to accept an operation.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -145,6 +145,8 @@ fn review_operations(view: &State, history: &History<'_>, now: Timestamp, plan: 
             remove(operation, plan);
         } else if operation.is_active() {
             advance(view, operation, now, plan);
+        } else if let Some(removed) = operation.as_removed_volume() {
+            removal::review(view, operation, removed, now, plan);
         } else if let Some(release) = operation.release() {
             // The history of a stack shows what its rollbacks have restored.
             if !view.releases().contains(release) {
@@ -157,7 +159,8 @@ fn review_operations(view: &State, history: &History<'_>, now: Timestamp, plan: 
 }
 
 fn expire(operation: &Operation, now: Timestamp, plan: &mut Plan) {
-    let life = if operation.work.replaces_data() { RESTORE_RECORD_TTL } else { RECORD_TTL };
+    let names_spare = operation.work.replaces_data() && operation.as_removal().is_none();
+    let life = if names_spare { RESTORE_RECORD_TTL } else { RECORD_TTL };
     if has_passed(operation.meta.updated_at.plus(life), now, plan) {
         remove(operation, plan);
     }

@@ -14,6 +14,7 @@ use types::operation::{Integrity, OperationKind, OperationOutcome, Phase};
 use types::{Claim, Entropy, Meta, Operation, OperationId, TaskState, Timestamp};
 
 use crate::controller::has_passed;
+use crate::floor::retention_for;
 use crate::history::{History, Latest};
 use crate::member_sets::{may_pause, member_using};
 use crate::moment::written_together;
@@ -200,6 +201,7 @@ fn start(view: &State, members: &[&Candidate<'_>], entropy: &mut dyn Entropy, pl
             continue;
         };
 
+        let kept = member.schedule.retention.at_least(member.schedule.floor);
         let operation = Operation {
             id: OperationId::random(entropy),
             meta: Meta::default(),
@@ -209,7 +211,7 @@ fn start(view: &State, members: &[&Candidate<'_>], entropy: &mut dyn Entropy, pl
             target: member.target.clone(),
             work: OperationKind::Backup {
                 method: member.schedule.method.clone(),
-                retention: Some(member.schedule.retention),
+                retention: Some(retention_for(view, &member.subject.0, node, kept)),
             },
             phase: Phase::Assigned,
             outcome: OperationOutcome::default(),
@@ -240,7 +242,8 @@ fn next_run(
         }
         (Some(success), _) => {
             let after_undo = undone_since(view, success).map(|time| time.plus(UNDO_DELAY));
-            let outdated = earliest(damage_found(latest), after_undo);
+            let replaced = earliest(after_undo, undeleted_since(view, success));
+            let outdated = earliest(damage_found(latest), replaced);
             earliest(scheduled_after(success.meta.created_at), outdated)
         }
         (None, Some(_)) => Some(schedule.since),
@@ -269,6 +272,17 @@ fn undone_since(view: &State, backup: &Operation) -> Option<Timestamp> {
         .filter_map(|restore| view.releases().get(restore.as_snapshot_restore()?.release))
         .filter(|rollback| !rollback.is_active())
         .map(|rollback| rollback.finished_at)
+        .min()
+}
+
+/// Returns when the backup is due that follows an undelete, for the same reason.
+fn undeleted_since(view: &State, backup: &Operation) -> Option<Timestamp> {
+    view.operations()
+        .iter()
+        .filter(|undelete| undelete.as_undelete().is_some() && undelete.phase == Phase::Done)
+        .filter(|undelete| undelete.concerns_copy(&backup.volume, backup.slot))
+        .filter(|undelete| undelete.meta.updated_at > backup.meta.created_at)
+        .map(|undelete| undelete.meta.updated_at.plus(UNDO_DELAY))
         .min()
 }
 

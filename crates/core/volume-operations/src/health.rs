@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::State;
-use types::backup::INCOMPLETE_PREFIX;
+use types::backup::{INCOMPLETE_PREFIX, Retention};
 use types::operation::{Integrity, OperationKind};
 use types::{Operation, Timestamp};
 
@@ -26,6 +26,10 @@ pub struct BackupStatus {
     pub target: String,
     /// The schedule; empty without one.
     pub cron: String,
+    /// Which scheduled backups the volume keeps; `None` without a schedule.
+    pub retention: Option<Retention>,
+    /// Which ones its target keeps in any case.
+    pub floor: Option<Retention>,
     /// When the last successful backup began.
     pub last_success: Option<Timestamp>,
     /// When the last scheduled check that ran to its end began.
@@ -152,6 +156,8 @@ fn evaluate(
         slot,
         target,
         cron: schedule.map(|schedule| schedule.cron.clone()).unwrap_or_default(),
+        retention: schedule.map(|schedule| schedule.retention),
+        floor: schedule.and_then(|schedule| schedule.floor),
         last_success: latest.success.map(began),
         last_check: latest.check.map(began),
         last_verified: latest.trial_restore.map(began),

@@ -60,6 +60,8 @@ fn status(claim: &Claim, data: &ImageData<'_>, target: &str) -> BackupStatus {
         slot: claim.slot,
         target: target.to_owned(),
         cron: String::new(),
+        retention: None,
+        floor: None,
         last_success: None,
         last_check: None,
         last_verified: None,

@@ -10,6 +10,7 @@
 //!   tasks of a volume that is restored, fails what cannot finish, and deletes old records.
 //! - [`captured_together`]: which backups share one pause.
 //! - [`snapshots`]: the local snapshots that a release takes before an upgrade.
+//! - [`removal`]: removed volumes, which are kept for a while and can come back.
 //! - [`health`]: which backups have failed, are overdue or are damaged.
 //! - [`Copies`] and [`Recovery`]: what a node holds, and how that is recovered after its loss.
 //!
@@ -22,6 +23,7 @@ mod compat;
 mod controller;
 mod copies;
 mod due;
+mod floor;
 mod generations;
 mod health;
 mod history;
@@ -32,6 +34,7 @@ mod moment;
 mod moves;
 mod progress;
 mod recovery;
+pub mod removal;
 mod replicated;
 mod request;
 mod restore_group;
@@ -45,6 +48,7 @@ mod tests;
 
 pub use controller::BackupController;
 pub use copies::{Copies, HeldCopy, LastBackup, rejoined_holder};
+pub use floor::SettingsChange;
 pub use health::{BackupProblem, BackupStatus, health};
 pub use history::has_predecessor;
 pub use member_sets::check_member_pin;

@@ -2,7 +2,7 @@
 
 use cluster_state::{Action, State};
 use types::claim::AbandonedCopy;
-use types::operation::{OperationOutcome, Phase};
+use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::{Claim, ClaimId, Entropy, NodeId, Operation, Refusal};
 
 use crate::generations::after_restore;
@@ -26,6 +26,7 @@ pub fn report(
     entropy: &mut dyn Entropy,
 ) -> Vec<Action> {
     crate::compat::fit_to_level(view, &mut outcome);
+    outcome.is_in_use &= operation.as_removal().is_some();
     if let Some(work) = operation.as_snapshot() {
         return snapshots::report(view, Part { operation, work }, phase, outcome, entropy);
     }
@@ -54,10 +55,19 @@ pub fn report(
         next.outcome.message = warning;
     }
 
-    let commit =
-        (replaces_data && phase == Phase::Done).then(|| claim_restored(view, &next, entropy));
-    let advance = Action::Update(next.into());
-    commit.into_iter().chain([advance]).collect()
+    let mut actions = if phase == Phase::Done { commit(view, &next, entropy) } else { Vec::new() };
+    actions.push(Action::Update(next.into()));
+    actions
+}
+
+/// Returns what else changes when an operation succeeds.
+fn commit(view: &State, done: &Operation, entropy: &mut dyn Entropy) -> Vec<Action> {
+    match &done.work {
+        OperationKind::Removal(_) => Vec::new(),
+        OperationKind::Undelete(work) => crate::removal::commit_undelete(view, done, work, entropy),
+        work if work.replaces_data() => vec![claim_restored(view, done, entropy)],
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the action that binds a restored volume to the node that now has its data.

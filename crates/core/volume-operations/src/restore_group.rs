@@ -20,7 +20,9 @@ pub(crate) fn batch<'a>(view: &'a State, operation: &'a Operation) -> Vec<&'a Op
         return view.snapshot_restores(restore.release).collect();
     }
 
-    let is_restore = |other: &Operation| matches!(other.work, OperationKind::Restore(_));
+    let is_restore = |other: &Operation| {
+        matches!(other.work, OperationKind::Restore(_) | OperationKind::Undelete(_))
+    };
     if !is_restore(operation) {
         return vec![operation];
     }

@@ -45,6 +45,8 @@ pub(crate) struct Scheduled<'a> {
     pub(crate) calendar: Calendar,
     pub(crate) method: Method,
     pub(crate) retention: Retention,
+    /// What the target keeps in any case. The cluster state has no floor.
+    pub(crate) floor: Option<Retention>,
     /// The claim of the volume, or `None` for a backup of the cluster state.
     pub(crate) claim: Option<&'a Arc<Claim>>,
     /// When both the target and the claim existed.
@@ -268,6 +270,7 @@ fn resolve_schedule<'a>(
         cron,
         method: settings.method,
         retention: settings.retention.unwrap_or(target.retention),
+        floor: claim.and(target.floor),
         claim,
         since: claimed.max(target.meta.created_at),
     })

@@ -58,6 +58,7 @@ fn target(has_cluster_state: bool) -> Target {
         password: <_>::default(),
         cron: "0 3 * * *".to_owned(),
         check_cron: types::backup::CHECKS_OFF.to_owned(),
+        floor: None,
         time_zone: String::new(),
         retention: Retention::default(),
         has_cluster_state,

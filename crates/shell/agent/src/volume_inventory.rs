@@ -70,10 +70,11 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
     let mut last_writes = LastWrites::default();
 
     loop {
-        let Ok(Ok(list)) = timeout(LIST_TIMEOUT, volumes.list()).await else {
+        let Ok(Ok(mut list)) = timeout(LIST_TIMEOUT, volumes.list()).await else {
             sleep(POLL_PERIOD).await;
             continue;
         };
+        list.retain(|volume| !types::removal::is_spare(&volume.name));
         let homes = Homes::of(&list);
         let copies = homes.read().await;
         let inventory = ReportVolumesRequest {

@@ -214,6 +214,7 @@ impl Executor for DockerExecutor {
                 plugins.push(Capability::SeededVolumes);
                 plugins.push(Capability::StoredContent);
                 plugins.push(Capability::LocalSnapshots);
+                plugins.push(Capability::Undelete);
             }
             plugins.push(Capability::StoredImages);
             plugins.push(Capability::HostPaths);

@@ -136,6 +136,7 @@ impl Executor for SimExecutor {
 
         if self.volumes.is_some() {
             description.engine.plugins.push(Capability::LocalSnapshots);
+            description.engine.plugins.push(Capability::Undelete);
         }
         if let Some(offer) = &config.offer {
             let engine =

@@ -5,5 +5,6 @@
 
 pub(crate) mod backup;
 pub(crate) mod claims;
+pub(crate) mod deletion;
 mod move_relay;
 pub(crate) mod replication;

@@ -8,7 +8,7 @@ use crate::job::Job;
 use crate::journal::Journal;
 use crate::restic::Directory;
 use crate::restore::Source;
-use crate::{backup, local_snapshot, moves, repositories, restore, verify};
+use crate::{backup, local_snapshot, moves, removal, repositories, restore, verify};
 
 /// Runs a job, and reports its result unless it was canceled.
 pub(crate) async fn execute(job: Job) {
@@ -21,6 +21,9 @@ pub(crate) async fn execute(job: Job) {
     {
         // The source of a move only ever fails. Its destination reports the success.
         Box::pin(moves::send::run(&job, moved)).await.map(|never| match never {})
+    } else if job.operation.as_removal().is_some() {
+        // It has no journal, because it must also work on a full disk.
+        Box::pin(removal::remove(&job)).await
     } else {
         run_journaled(&job).await
     };
@@ -35,6 +38,7 @@ pub(crate) async fn execute(job: Job) {
     let kind = job.operation.work.name();
     let volume = job.operation.volume.as_str();
     match result {
+        Ok(outcome) if outcome.is_in_use => job.report(Phase::Failed, &outcome).await,
         Ok(outcome) if verify::has_failed(&job.operation.work, &outcome) => {
             tracing::warn!(%id, kind, volume, error = ?outcome.message, "operation failed");
             job.report(Phase::Failed, &outcome).await;
@@ -96,6 +100,10 @@ async fn run(job: &Job, journal: &mut Journal) -> Result<OperationOutcome> {
             outcome = Box::pin(local_snapshot::take(job, journal, work)).await?;
         }
         OperationKind::Verify(test) => outcome = Box::pin(verify::run(job, journal, test)).await?,
+        OperationKind::Removal(_) => outcome = Box::pin(removal::remove(job)).await?,
+        OperationKind::Undelete(work) => {
+            outcome = Box::pin(removal::undelete(job, journal, work)).await?;
+        }
         OperationKind::Move(moved) => {
             outcome = Box::pin(moves::receive::run(job, journal, moved)).await?;
         }

@@ -25,6 +25,7 @@ mod moves;
 mod node;
 mod pause_guard;
 mod queue;
+mod removal;
 mod repositories;
 mod restic;
 mod restore;

@@ -10,6 +10,7 @@ use tonic::transport::Channel;
 
 use crate::local_snapshot::store::Store;
 use crate::queue::Queue;
+use crate::removal::spares::Spares;
 use crate::volumes::LocalVolumes;
 
 /// The delay before a call to the managers or the executor is retried.
@@ -34,6 +35,7 @@ pub(crate) struct Node {
     /// The order of the backups.
     pub(crate) queue: Queue,
     pub(crate) snapshots: Store,
+    pub(crate) spares: Spares,
     pub(crate) dial: Dial,
     pub(crate) session: watch::Receiver<Option<Channel>>,
 }

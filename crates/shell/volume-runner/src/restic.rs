@@ -3,6 +3,7 @@
 mod check;
 mod diagnostics;
 mod epochs;
+mod hold;
 #[cfg(test)]
 mod retention_tests;
 
@@ -191,6 +192,7 @@ impl Restic<'_> {
         }
         if tags.is_scheduled {
             names.push(TAG_SCHEDULED.to_owned());
+            names.extend(self.settings_tag());
         }
         if tags.is_dump {
             names.push(TAG_DUMP.to_owned());
@@ -249,7 +251,7 @@ impl Restic<'_> {
     /// never replace each other, and `is_dump` says which kind the volume gets now. The snapshots
     /// of other [`epochs`] stay for a while.
     pub(crate) async fn apply(&self, retention: Retention, is_dump: bool) -> Result<()> {
-        let own = format!("--tag={TAG_SCHEDULED},{}", self.origin());
+        let own = format!("--tag={TAG_SCHEDULED},{}{}", self.origin(), self.unless_held());
         let mut selection = if is_dump {
             vec![format!("{own},{TAG_DUMP}")]
         } else {

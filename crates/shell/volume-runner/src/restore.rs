@@ -193,7 +193,7 @@ async fn exchange(job: &Job, journal: &mut Journal, spare: &str) -> Result<()> {
 
 /// Waits until an exchange is durable. Any end of the restore, even a failure, would let tasks
 /// write to a directory that a power cut could take from the volume again.
-async fn await_sync(destination: &Path) {
+pub(crate) async fn await_sync(destination: &Path) {
     while let Err(error) = disk::sync(destination).await {
         tracing::warn!(?error, "cannot sync a restored volume; retrying");
         sleep(SYNC_RETRY_DELAY).await;
@@ -202,7 +202,7 @@ async fn await_sync(destination: &Path) {
 
 /// Waits until no container uses the volume. A standalone container or a task of a global service
 /// would keep using the previous directory.
-async fn await_release(job: &Job) -> Result<()> {
+pub(crate) async fn await_release(job: &Job) -> Result<()> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     while let Some(user) = job.node.volumes().users(&job.operation.volume).await?.pop() {
         if Instant::now() >= deadline {

@@ -28,6 +28,7 @@ use crate::local_snapshot::store::{self, Store};
 use crate::moment::Seat;
 use crate::node::{Dial, Node, RETRY_DELAY};
 use crate::queue::Queue;
+use crate::removal::spares::{self, Spares};
 
 /// The delay before a failed cleanup is retried.
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -78,6 +79,7 @@ pub async fn run(config: Config, stop: CancellationToken) {
             executor: config.executor,
             docker_host: config.docker_host,
             snapshots: Store::new(&config.dir),
+            spares: Spares::default(),
             dir: config.dir,
             image_dir: config.image_dir,
             queue: Queue::new(),
@@ -94,6 +96,7 @@ pub async fn run(config: Config, stop: CancellationToken) {
         () = stop.cancelled() => {}
         never = Box::pin(runner.watch_sessions()) => match never {},
         never = Box::pin(store::maintain(&node)) => match never {},
+        never = Box::pin(spares::maintain(&node)) => match never {},
     }
 
     runner.tasks.close();
@@ -149,6 +152,7 @@ impl Runner {
         let mut deletion = JoinSet::new();
         while let Some(message) = stream.message().await? {
             self.node.snapshots.follow(&message);
+            self.node.spares.follow(&message.spares);
             deletion.shutdown().await;
             deletion.spawn(crate::discard::delete(self.node.clone(), message.discarded_volumes));
             self.apply_orders(message.orders);

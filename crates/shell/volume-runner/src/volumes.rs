@@ -79,6 +79,11 @@ impl<'a> LocalVolumes<'a> {
         self.get()?.remove(name).await.map_err(from_executor)
     }
 
+    /// Deletes a volume, and keeps the kind of the executor's error.
+    pub(crate) async fn try_remove(self, name: &str) -> Result<std::result::Result<(), ExecError>> {
+        Ok(self.get()?.remove(name).await)
+    }
+
     pub(crate) async fn users(self, name: &str) -> Result<Vec<VolumeUser>> {
         self.get()?.users(name).await.map_err(from_executor)
     }

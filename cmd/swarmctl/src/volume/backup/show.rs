@@ -5,6 +5,7 @@ use std::time::Duration;
 use manager_client::operation::origin;
 use serde_json::json;
 use types::Timestamp;
+use types::backup::Retention;
 use wire::swarm::v1::{
     BackupHealth, BackupSnapshot, ListBackupHealthRequest, OperationStatus, SnapshotImage,
 };
@@ -147,6 +148,9 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
             "Volume": subject(&health.volume, health.slot),
             "Target": health.target,
             "Schedule": health.cron,
+            "Keep": health.retention,
+            "KeepAtLeast": health.floor,
+            "HeldUntil": if health.held_until_ns == 0 { String::new() } else { time(health.held_until_ns) },
             "LastBackup": age(health.last_success_ns),
             "LastCheck": age(health.last_check_ns),
             "LastVerified": age(health.last_verified_ns),
@@ -170,9 +174,30 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
     // Scripts may read the status as the last column, so only a cluster with drills has another.
     let shown = columns.len() - usize::from(drills.is_empty());
     table(&columns[..shown], backups.iter().map(row), args)?;
+    if args.format.is_none() && !args.quiet {
+        backups.iter().filter_map(retention_note).for_each(|note| out::note(&note));
+    }
     super::drill::warn(&drills);
     warn(&backups);
     Ok(())
+}
+
+/// Says what keeps more backups of a volume than its own setting does. The table has no columns
+/// for that, because scripts read it by position.
+fn retention_note(health: &BackupHealth) -> Option<String> {
+    let own: Retention = health.retention.parse().ok()?;
+    let mut note = format!("note: {} keeps {own}", subject(&health.volume, health.slot));
+
+    let has_higher_floor = health.floor.parse().is_ok_and(|floor| !own.covers(floor));
+    if has_higher_floor {
+        note += &format!(", and at least {} as target {} demands", health.floor, health.target);
+    }
+    let is_held = health.held_until_ns > 0;
+    if is_held {
+        let until = time(health.held_until_ns);
+        note += &format!("; the backups from before a deployer's last change stay until {until}");
+    }
+    (has_higher_floor || is_held).then_some(note)
 }
 
 /// Describes the age of the latest backup of a volume's copies in `slots`, and any backup problem.

@@ -6,7 +6,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use manager_client::credentials_file;
 use serde_json::json;
-use types::level::BACKUP_CHECKS;
+use types::level::{BACKUP_CHECKS, UNDELETE};
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{self as pb, TargetChanges};
 
@@ -80,6 +80,10 @@ pub(crate) struct SettingsArgs {
     /// Scheduled backups to keep (default: hourly=24,daily=7,weekly=4,monthly=6)
     #[arg(long, value_name = "PERIOD=N,...")]
     keep: Option<String>,
+    /// Scheduled backups that every volume keeps, whatever its own setting; 0 for no such floor
+    /// (default: hourly=24,daily=3)
+    #[arg(long, value_name = "PERIOD=N,...", value_parser = NonEmptyStringValueParser::new())]
+    keep_at_least: Option<String>,
     /// Back up the cluster state on the schedule (default: true)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "true")]
@@ -93,14 +97,17 @@ pub(crate) struct SettingsArgs {
 impl SettingsArgs {
     /// Rejects a flag that an older leader would ignore.
     async fn check_level(&self, client: &Client) -> Result<()> {
-        let Some(cron) = &self.check_cron else {
-            return Ok(());
+        let (flag, value, level) = match (&self.keep_at_least, &self.check_cron) {
+            (Some(floor), _) if floor != "0" => ("keep-at-least", floor, UNDELETE),
+            (_, Some(cron)) => ("check-cron", cron, BACKUP_CHECKS),
+            _ => return Ok(()),
         };
+
         let mut cluster = client.cluster();
         let status = call("read the feature level", cluster.status(pb::StatusRequest {})).await?;
-        if status.feature_level < BACKUP_CHECKS {
-            let why = format!("it needs feature level {BACKUP_CHECKS}; upgrade all managers");
-            return Err(CliError::flag("check-cron", cron, why));
+        if status.feature_level < level {
+            let why = format!("it needs feature level {level}; upgrade all managers");
+            return Err(CliError::flag(flag, value, why));
         }
         Ok(())
     }
@@ -118,6 +125,7 @@ impl SettingsArgs {
             check_cron: self.check_cron,
             time_zone: self.time_zone,
             retention: self.keep,
+            floor: self.keep_at_least,
             has_cluster_state: self.cluster_state,
             read_only: self.read_only,
         })
@@ -250,6 +258,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
                 cron => cron,
             },
             "Keep": target.retention,
+            "KeepAtLeast": target.floor,
             "Status": match (target.confirmed, target.read_only) {
                 (false, _) => "unverified",
                 (true, true) => "read-only",

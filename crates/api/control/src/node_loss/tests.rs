@@ -91,6 +91,7 @@ impl World {
             password: <_>::default(),
             cron: "@yearly".to_owned(),
             check_cron: String::new(),
+            floor: None,
             time_zone: String::new(),
             retention: <_>::default(),
             has_cluster_state: false,

@@ -16,7 +16,7 @@ use types::backup::{
 };
 use types::claim::{PIN_LABEL, is_volume_name};
 use types::level::{BACKUP_CHECKS, BACKUPS};
-use types::operation::{OperationKind, OperationOutcome};
+use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::writer::{ServiceImage, WRITERS_MAX};
 use types::{Entropy, NodeId, Operation, OperationId, ServiceSpec, Timestamp};
 use volume_operations::{
@@ -219,7 +219,7 @@ fn parse_volume_name(name: &str) -> Result<Option<String>> {
     if name.is_empty() {
         return Ok(None);
     }
-    if !is_volume_name(name) {
+    if !is_volume_name(name) || types::removal::is_spare(name) {
         return invalid(format!("invalid volume name {name:?}"));
     }
     Ok(Some(name.to_owned()))
@@ -308,9 +308,13 @@ pub fn report(
         outcome.repositories.clear();
     }
 
+    let operation = operation.clone();
     let actions =
-        volume_operations::report(draft.state(), (operation, node), (phase, outcome), entropy);
-    actions.into_iter().try_for_each(|action| crud::run(draft, action))
+        volume_operations::report(draft.state(), (&operation, node), (phase, outcome), entropy);
+    let has_succeeded = phase == Phase::Done && !actions.is_empty();
+    actions.into_iter().try_for_each(|action| crud::run(draft, action))?;
+
+    if has_succeeded { super::removal::finish(draft, &operation) } else { Ok(()) }
 }
 
 /// Checks that a node takes part in an active move. Returns the move's ID, and whether the node is
@@ -409,16 +413,25 @@ pub fn operations(state: &State, id: &str) -> Result<Vec<pb::OperationStatus>> {
         .iter()
         .filter(|operation| !matches!(operation.work, OperationKind::Check | OperationKind::List))
         // The history of a stack shows the operations of its releases.
-        .filter(|operation| operation.is_active() || operation.release().is_none());
+        .filter(|operation| operation.is_active() || operation.release().is_none())
+        // `volume ls --removed` shows what a removal has kept.
+        .filter(|operation| operation.is_active() || operation.as_removal().is_none());
     Ok(shown.map(|operation| describe_operation(state, operation)).collect())
 }
 
 /// Returns the backup health of everything that has a schedule or was backed up.
 pub fn health(state: &State, now: Timestamp) -> Vec<pb::BackupHealth> {
-    volume_operations::health(state, now).into_iter().map(describe_health).collect()
+    let all = volume_operations::health(state, now).into_iter();
+    all.map(|health| describe_health(state, health, now)).collect()
 }
 
-fn describe_health(health: volume_operations::BackupStatus) -> pb::BackupHealth {
+fn describe_health(
+    state: &State,
+    health: volume_operations::BackupStatus,
+    now: Timestamp,
+) -> pb::BackupHealth {
+    let change = volume_operations::SettingsChange::of(state, &health.volume);
+    let held_until = change.and_then(|change| change.held_until(now));
     let (problem, message) = health
         .problem
         .map(|problem| (problem.kind.to_owned(), problem.message))
@@ -429,6 +442,9 @@ fn describe_health(health: volume_operations::BackupStatus) -> pb::BackupHealth 
         slot: health.slot,
         target: health.target,
         cron: health.cron,
+        retention: health.retention.map(|kept| kept.to_string()).unwrap_or_default(),
+        floor: health.floor.map(|kept| kept.to_string()).unwrap_or_default(),
+        held_until_ns: held_until.unwrap_or_default().0,
         last_success_ns: health.last_success.unwrap_or_default().0,
         last_check_ns: health.last_check.unwrap_or_default().0,
         last_verified_ns: health.last_verified.unwrap_or_default().0,

@@ -58,6 +58,13 @@ pub(crate) fn check(
 }
 
 fn check_labels(mount: &Mount) -> Result<()> {
+    if types::removal::is_spare(&mount.source) {
+        return refuse(
+            &format!("volume {:?} holds the data of a removed volume", mount.source),
+            "undelete that volume, and mount it by its former name",
+        );
+    }
+
     for (key, value) in mount.volume.iter().flat_map(|volume| &volume.labels) {
         if settings::is_boolean(Carrier::VolumeLabel, key) && mount.volume_flag(key).is_none() {
             return Err(ControlError::Argument(format!(

@@ -160,6 +160,7 @@ fn describe_volume(
 
     let location = |node: &NodeId| {
         let claims = claims.remove(node).unwrap_or_default();
+        let no_undo = super::removal::no_undo(state, &name, *node);
         pb::VolumeLocation {
             node_id: node.to_string(),
             hostname: state.node_name(*node),
@@ -168,6 +169,8 @@ fn describe_volume(
             slots: claims.iter().map(|claim| claim.slot).collect(),
             is_planned: !claims.is_empty() && claims.iter().all(|claim| !claim.created),
             tasks: tasks.remove(node).unwrap_or_default(),
+            can_undo_removal: no_undo.is_none(),
+            no_undo_reason: no_undo.map(|reason| reason.to_string()).unwrap_or_default(),
         }
     };
 

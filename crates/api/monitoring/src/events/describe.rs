@@ -271,8 +271,13 @@ fn operation_event(state: &State, old: &Operation, new: &Operation) -> Option<Ev
         return None;
     }
 
+    // A client repeats a removal until the containers of a removed service are gone.
+    if new.outcome.is_in_use {
+        return None;
+    }
+
     let work = new.work.name();
-    let is_on_nodes = new.as_move().is_some() || new.release().is_some();
+    let is_on_nodes = new.target.is_empty();
     let event = match new.phase {
         Phase::Done if is_on_nodes => info("completed", work),
         Phase::Done => info("completed", format!("{work} with target {}", new.target)),

@@ -22,6 +22,7 @@ pub(crate) fn losses(consequences: &[Consequence]) -> Vec<String> {
             consequence.effect,
             Effect::DataLeft { .. }
                 | Effect::ProtectionEnded(..)
+                | Effect::RetentionShortened { .. }
                 | Effect::LoginRemoved { .. }
                 | Effect::ImageDowngraded
         )

@@ -4345,6 +4345,26 @@ pub mod volumes_client {
             self.0.unary("/swarm.v1.Volumes/ReportDeletion", request.into_request())
         }
 
+        /// The removed volumes that can come back, newest first.
+        pub fn list_removed(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::ListRemovedVolumesRequest>) -> Reply<'_, Streaming<wire::swarm::v1::RemovedVolume>> {
+            self.0.server_streaming("/swarm.v1.Volumes/ListRemoved", request.into_request())
+        }
+
+        /// Starts to bring removed volumes back. Those of one node get their data at the same moment.
+        pub fn undelete(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::UndeleteVolumesRequest>) -> Call<'_, wire::swarm::v1::UndeleteVolumesResponse> {
+            self.0.unary("/swarm.v1.Volumes/Undelete", request.into_request())
+        }
+
+        /// Sets how long the volumes that are removed from now on are kept.
+        pub fn set_keep_removed(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::SetKeepRemovedRequest>) -> Call<'_, wire::swarm::v1::SetKeepRemovedResponse> {
+            self.0.unary("/swarm.v1.Volumes/SetKeepRemoved", request.into_request())
+        }
+
+        /// Tells the leader about the spare of a removed volume on the calling node.
+        pub fn report_spare(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::ReportSpareRequest>) -> Call<'_, wire::swarm::v1::ReportSpareResponse> {
+            self.0.unary("/swarm.v1.Volumes/ReportSpare", request.into_request())
+        }
+
         /// Turns pinning on or off for the cluster.
         pub fn set_policy(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::SetVolumePolicyRequest>) -> Call<'_, wire::swarm::v1::SetVolumePolicyResponse> {
             self.0.unary("/swarm.v1.Volumes/SetPolicy", request.into_request())
@@ -4382,6 +4402,21 @@ pub mod volumes_server {
 
         /// Says that a user has deleted a volume by name through the Engine API of the calling node.
         fn report_deletion(&self, request: Request<wire::swarm::v1::ReportVolumeDeletionRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ReportVolumeDeletionResponse>, Status>> + Send;
+
+        /// The responses of [`Self::list_removed`].
+        type ListRemovedStream: Stream<Item = Result<wire::swarm::v1::RemovedVolume, Status>> + Send + 'static;
+
+        /// The removed volumes that can come back, newest first.
+        fn list_removed(&self, request: Request<wire::swarm::v1::ListRemovedVolumesRequest>) -> impl Future<Output = Result<Response<Self::ListRemovedStream>, Status>> + Send;
+
+        /// Starts to bring removed volumes back. Those of one node get their data at the same moment.
+        fn undelete(&self, request: Request<wire::swarm::v1::UndeleteVolumesRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::UndeleteVolumesResponse>, Status>> + Send;
+
+        /// Sets how long the volumes that are removed from now on are kept.
+        fn set_keep_removed(&self, request: Request<wire::swarm::v1::SetKeepRemovedRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::SetKeepRemovedResponse>, Status>> + Send;
+
+        /// Tells the leader about the spare of a removed volume on the calling node.
+        fn report_spare(&self, request: Request<wire::swarm::v1::ReportSpareRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ReportSpareResponse>, Status>> + Send;
 
         /// Turns pinning on or off for the cluster.
         fn set_policy(&self, request: Request<wire::swarm::v1::SetVolumePolicyRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::SetVolumePolicyResponse>, Status>> + Send;
@@ -4453,6 +4488,18 @@ pub mod volumes_server {
                 }),
                 "/swarm.v1.Volumes/ReportDeletion" => self.0.unary(request, |service, request| {
                     Box::pin(async move { reply(T::report_deletion(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Volumes/ListRemoved" => self.0.server_streaming(request, |service, request| {
+                    Box::pin(async move { reply_stream(T::list_removed(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Volumes/Undelete" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::undelete(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Volumes/SetKeepRemoved" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::set_keep_removed(&service, decode(request)?).await) })
+                }),
+                "/swarm.v1.Volumes/ReportSpare" => self.0.unary(request, |service, request| {
+                    Box::pin(async move { reply(T::report_spare(&service, decode(request)?).await) })
                 }),
                 "/swarm.v1.Volumes/SetPolicy" => self.0.unary(request, |service, request| {
                     Box::pin(async move { reply(T::set_policy(&service, decode(request)?).await) })

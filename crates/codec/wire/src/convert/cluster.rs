@@ -247,6 +247,7 @@ impl TryFrom<api::Cluster> for Cluster {
             recoveries: 0,
             reboots: types::reboot::Reboots::default(),
             keep_images: false,
+            keep_removed: None,
             remove_down_nodes_after: None,
         })
     }

@@ -19,6 +19,9 @@ pub struct TargetSettings {
     /// Such as `daily=7,weekly=4`.
     #[prost(string, tag = "7")]
     pub retention: ::prost::alloc::string::String,
+    /// Which scheduled backups of volumes are kept in any case; empty for no such floor.
+    #[prost(string, tag = "1580")]
+    pub floor: ::prost::alloc::string::String,
     #[prost(bool, tag = "8")]
     pub has_cluster_state: bool,
     #[prost(bool, tag = "9")]
@@ -40,7 +43,7 @@ pub struct TargetCredential {
 pub struct OperationWork {
     #[prost(
         oneof = "operation_work::Kind",
-        tags = "1, 2, 3, 4, 100, 250, 251, 900, 901"
+        tags = "1, 2, 3, 4, 100, 1580, 1581, 250, 251, 900, 901"
     )]
     pub kind: ::core::option::Option<operation_work::Kind>,
 }
@@ -58,6 +61,11 @@ pub mod operation_work {
         Restore(super::RestoreWork),
         #[prost(message, tag = "100")]
         Relocate(super::MoveWork),
+        /// The parameters of these two are in `OperationRecord.removal`.
+        #[prost(bool, tag = "1580")]
+        Remove(bool),
+        #[prost(message, tag = "1581")]
+        Undelete(super::UndeleteWork),
         /// A scheduled check of a repository, which reads this part of the data.
         #[prost(uint32, tag = "250")]
         CheckPart(u32),
@@ -107,6 +115,15 @@ pub struct RestoreWork {
     pub snapshot: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", tag = "4")]
     pub abandoned_node_id: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndeleteWork {
+    /// The removal whose data comes back.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub removal_id: ::prost::bytes::Bytes,
+    /// The ID for the record of the data that it displaces.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub displaced_id: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MoveWork {
@@ -170,6 +187,9 @@ pub struct OperationOutcome {
     /// The volume that holds the data from before a restore.
     #[prost(string, tag = "3")]
     pub previous_volume: ::prost::alloc::string::String,
+    /// Whether a removal has failed because a container refers to the volume.
+    #[prost(bool, tag = "1580")]
+    pub in_use: bool,
     #[prost(uint64, tag = "4")]
     pub paused_ms: u64,
     /// The progress of a move.
@@ -1199,6 +1219,9 @@ pub struct ClusterRecord {
     /// Whether managers keep a copy of the registry images of services.
     #[prost(bool, tag = "45")]
     pub keep_images: bool,
+    /// How long removed volumes are kept; absent for the default.
+    #[prost(uint64, optional, tag = "1580")]
+    pub keep_removed_secs: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "930")]
     pub reboot_window: ::core::option::Option<RebootWindowRecord>,
     #[prost(message, optional, tag = "931")]
@@ -1412,6 +1435,78 @@ pub struct OperationRecord {
     pub phase: i32,
     #[prost(message, optional, tag = "9")]
     pub outcome: ::core::option::Option<OperationOutcome>,
+    /// Of a removal; or of an undelete, for the data that it displaces.
+    #[prost(message, optional, tag = "1580")]
+    pub removal: ::core::option::Option<RemovalRecord>,
+}
+/// A removed volume.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RemovalRecord {
+    /// Empty for a caller without a user.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// The stack that owned the volume, if any.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub stack_id: ::prost::bytes::Bytes,
+    #[prost(fixed64, tag = "3")]
+    pub removed_at_ns: u64,
+    #[prost(uint64, tag = "4")]
+    pub period_secs: u64,
+    /// Whether the volume had backups or replication.
+    #[prost(bool, tag = "5")]
+    pub was_protected: bool,
+    #[prost(message, repeated, tag = "6")]
+    pub claims: ::prost::alloc::vec::Vec<ClaimRecord>,
+    #[prost(enumeration = "removal_record::Spare", tag = "7")]
+    pub spare: i32,
+}
+/// Nested message and enum types in `RemovalRecord`.
+pub mod removal_record {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Spare {
+        Kept = 0,
+        /// The node deletes it once its own record agrees.
+        Expired = 1,
+        /// An admin has given it up.
+        Discarded = 2,
+        /// It has gone before the end of its period.
+        Lost = 3,
+    }
+    impl Spare {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Kept => "KEPT",
+                Self::Expired => "EXPIRED",
+                Self::Discarded => "DISCARDED",
+                Self::Lost => "LOST",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KEPT" => Some(Self::Kept),
+                "EXPIRED" => Some(Self::Expired),
+                "DISCARDED" => Some(Self::Discarded),
+                "LOST" => Some(Self::Lost),
+                _ => None,
+            }
+        }
+    }
 }
 /// A node with what SwarmKit's message has no field for.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1977,6 +2072,14 @@ pub struct StackRecord {
     pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "11")]
     pub images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When a deployer last changed its backup settings.
+    #[prost(fixed64, tag = "1580")]
+    pub backups_changed_at_ns: u64,
+    /// Digests of the backup settings of the services that were removed since the last change.
+    #[prost(string, repeated, tag = "1581")]
+    pub removed_backup_settings: ::prost::alloc::vec::Vec<
+        ::prost::alloc::string::String,
+    >,
     /// In these three, 0 is no limit.
     #[prost(uint64, tag = "260")]
     pub quota_tasks: u64,
@@ -2739,6 +2842,9 @@ pub struct TargetChanges {
     pub time_zone: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "4")]
     pub retention: ::core::option::Option<::prost::alloc::string::String>,
+    /// "0" for no floor.
+    #[prost(string, optional, tag = "1580")]
+    pub floor: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "5")]
     pub has_cluster_state: ::core::option::Option<bool>,
     #[prost(bool, optional, tag = "6")]
@@ -2901,7 +3007,7 @@ pub struct ListOperationsRequest {
 pub struct OperationStatus {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// check, list, backup, restore, move or verification.
+    /// check, list, backup, restore, move, verification, removal or undelete.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
@@ -2944,6 +3050,14 @@ pub struct BackupHealth {
     /// Empty without a schedule.
     #[prost(string, tag = "4")]
     pub cron: ::prost::alloc::string::String,
+    /// Which scheduled backups the volume keeps, and which its target keeps in any case.
+    #[prost(string, tag = "1580")]
+    pub retention: ::prost::alloc::string::String,
+    #[prost(string, tag = "1581")]
+    pub floor: ::prost::alloc::string::String,
+    /// Until when the backups from before a deployer's change of settings stay; 0 if none are held.
+    #[prost(fixed64, tag = "1582")]
+    pub held_until_ns: u64,
     /// When the last successful backup began; 0 if there is none.
     #[prost(fixed64, tag = "5")]
     pub last_success_ns: u64,
@@ -2976,6 +3090,23 @@ pub struct OperationOrders {
     /// The volumes that previews and drills have finished with. The node deletes them.
     #[prost(string, repeated, tag = "1340")]
     pub discarded_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The removed volumes whose spares the leader expects on the node.
+    #[prost(message, repeated, tag = "1580")]
+    pub spares: ::prost::alloc::vec::Vec<SpareOrder>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpareOrder {
+    /// The name of the spare in the engine.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "removal_record::Spare", tag = "2")]
+    pub state: i32,
+    /// Whether an undelete reads it, so that it must stay.
+    #[prost(bool, tag = "3")]
+    pub is_in_use: bool,
+    /// Whether the leader knows its size.
+    #[prost(bool, tag = "4")]
+    pub is_measured: bool,
 }
 /// An operation with the keys for its one repository.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2994,6 +3125,16 @@ pub struct OperationOrder {
     /// The origin of the volume's data, or the ID of the cluster. Retention leaves other origins alone.
     #[prost(string, tag = "6")]
     pub origin: ::prost::alloc::string::String,
+    /// Of a backup: identifies the last change of settings by a deployer, which its snapshot is to
+    /// name; 0 if there was none.
+    #[prost(uint64, tag = "1580")]
+    pub settings_change: u64,
+    /// Of a backup: whether retention must leave the snapshots from before that change alone.
+    #[prost(bool, tag = "1581")]
+    pub holds_earlier_backups: bool,
+    /// Of a removal or an undelete.
+    #[prost(string, tag = "1582")]
+    pub cluster_id: ::prost::alloc::string::String,
     /// Of a move: whether this node sends the data.
     #[prost(bool, tag = "100")]
     pub is_source: bool,
@@ -3250,6 +3391,9 @@ pub struct StatusResponse {
     /// See SetNodeRemoval.
     #[prost(uint64, tag = "51")]
     pub remove_down_nodes_after_secs: u64,
+    /// How long removed volumes are kept; 0 for not at all.
+    #[prost(uint64, tag = "1580")]
+    pub keep_removed_secs: u64,
     /// At most 100 of the nodes that get a new task only if no other node fits.
     #[prost(message, repeated, tag = "1140")]
     pub impaired_nodes: ::prost::alloc::vec::Vec<ImpairedNode>,
@@ -8373,6 +8517,11 @@ pub struct VolumeLocation {
     /// Whether a claim names the node, but no task has had a container with the volume there.
     #[prost(bool, tag = "220")]
     pub is_planned: bool,
+    /// Whether the data would be kept for a while after a removal; and if not, why.
+    #[prost(bool, tag = "1580")]
+    pub can_undo_removal: bool,
+    #[prost(string, tag = "1581")]
+    pub no_undo_reason: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `VolumeLocation`.
 pub mod volume_location {
@@ -8499,9 +8648,116 @@ pub struct ReleaseVolumeRequest {
     /// Only check that it is allowed.
     #[prost(bool, tag = "4")]
     pub dry_run: bool,
+    /// Keep no data of a replicated volume. With the name of a spare, give that removed volume up.
+    #[prost(bool, tag = "1580")]
+    pub now: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseVolumeResponse {
+    /// Set if a replicated volume is only released when this removal has saved its data.
+    #[prost(string, tag = "1580")]
+    pub operation_id: ::prost::alloc::string::String,
+    /// Until when that data is kept.
+    #[prost(fixed64, tag = "1581")]
+    pub kept_until_ns: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReleaseVolumeResponse {}
+pub struct ListRemovedVolumesRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemovedVolume {
+    /// The name that it had.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The ID of its removal.
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    /// The name of the engine volume that has its data.
+    #[prost(string, tag = "3")]
+    pub spare: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub hostname: ::prost::alloc::string::String,
+    /// Empty for a caller without a user.
+    #[prost(string, tag = "6")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "7")]
+    pub removed_at_ns: u64,
+    #[prost(fixed64, tag = "8")]
+    pub kept_until_ns: u64,
+    /// 0 until its node has measured it.
+    #[prost(uint64, tag = "9")]
+    pub bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndeleteVolumesRequest {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Prefixes of the IDs of their removals. Only a name that was removed several times needs one.
+    #[prost(string, repeated, tag = "2")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndeleteVolumesResponse {
+    /// In the order of the names.
+    #[prost(string, repeated, tag = "1")]
+    pub operation_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetKeepRemovedRequest {
+    /// 0 deletes volumes at once.
+    #[prost(uint64, tag = "1")]
+    pub period_secs: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetKeepRemovedResponse {
+    #[prost(bool, tag = "1")]
+    pub changed: bool,
+}
+/// What a node stores beside the data of a removed volume.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SpareRecord {
+    #[prost(string, tag = "1")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// The finished removal.
+    #[prost(message, optional, tag = "2")]
+    pub removal: ::core::option::Option<OperationRecord>,
+    /// The time of the removal by the node's clock, and in the uptime of that boot.
+    #[prost(fixed64, tag = "3")]
+    pub time_ns: u64,
+    #[prost(string, tag = "4")]
+    pub boot_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub uptime_secs: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportSpareRequest {
+    /// The name of the spare in the engine.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(oneof = "report_spare_request::News", tags = "2, 3, 4, 5")]
+    pub news: ::core::option::Option<report_spare_request::News>,
+}
+/// Nested message and enum types in `ReportSpareRequest`.
+pub mod report_spare_request {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum News {
+        /// Its size.
+        #[prost(uint64, tag = "2")]
+        Bytes(u64),
+        /// The node has it, although the leader has not named it.
+        #[prost(message, tag = "3")]
+        Found(super::SpareRecord),
+        /// The node has deleted it because its disk was almost full.
+        #[prost(bool, tag = "4")]
+        Evicted(bool),
+        /// The node does not have it.
+        #[prost(bool, tag = "5")]
+        Gone(bool),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportSpareResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportVolumeDeletionRequest {
     #[prost(string, tag = "1")]

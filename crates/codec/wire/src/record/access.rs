@@ -77,6 +77,8 @@ pub(crate) fn stack(stack: &Stack) -> v1::StackRecord {
         configs: column(owned.configs.iter().map(|id| id.to_bytes())),
         volumes: owned.volumes.iter().cloned().collect(),
         images: owned.images.iter().cloned().collect(),
+        backups_changed_at_ns: stack.backup_changes.last_by_deployer.0,
+        removed_backup_settings: stack.backup_changes.removed.iter().cloned().collect(),
         quota_tasks: stack.quota.tasks,
         quota_nano_cpus: stack.quota.nano_cpus,
         quota_memory_bytes: stack.quota.memory_bytes,
@@ -104,6 +106,10 @@ pub(crate) fn read_stack(record: v1::StackRecord) -> Result<Stack> {
         hosts: record.hosts.into_iter().collect(),
         ports: record.ports.into_iter().collect(),
         logins: record.logins.into_iter().collect(),
+        backup_changes: types::backup::SettingsChanges {
+            last_by_deployer: types::Timestamp(record.backups_changed_at_ns),
+            removed: record.removed_backup_settings.into_iter().collect(),
+        },
         previews: copies::read_grant(record.previews),
         copy: copies::read_copy(record.preview, record.drills)?,
         quota: Quota {

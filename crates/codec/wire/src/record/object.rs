@@ -154,6 +154,7 @@ fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
         reboot_window: cluster.reboots.window.as_ref().map(reboot::window),
         reboot_run: cluster.reboots.run.as_ref().map(reboot::run),
         keep_images: cluster.keep_images,
+        keep_removed_secs: cluster.keep_removed.map(|period| period.as_secs()),
         remove_down_nodes_after_secs: cluster.remove_down_nodes_after.map_or(0, |d| d.as_secs()),
         traffic_encryption: v1::TrafficEncryption::from(cluster.traffic_encryption).into(),
         traffic_key_generation: cluster.traffic_key_generation,
@@ -184,6 +185,7 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
             run: record.reboot_run.map(reboot::read_run).transpose()?,
         },
         keep_images: record.keep_images,
+        keep_removed: record.keep_removed_secs.map(std::time::Duration::from_secs),
         remove_down_nodes_after: Some(record.remove_down_nodes_after_secs)
             .filter(|secs| *secs > 0)
             .map(std::time::Duration::from_secs),

@@ -44,6 +44,10 @@ impl Gen {
             hosts: self.ordered(|g| g.text()),
             ports: self.ordered(|g| g.pick(&[80, 443, 65_535])),
             logins: self.ordered(|g| g.text()),
+            backup_changes: types::backup::SettingsChanges {
+                last_by_deployer: self.timestamp(),
+                removed: self.ordered(|g| g.text()),
+            },
             previews: self.preview_grant(),
             copy: self.maybe(Self::stack_copy),
             quota: Quota {

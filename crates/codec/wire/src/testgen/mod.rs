@@ -194,6 +194,7 @@ impl Gen {
             recoveries: 0,
             reboots: types::reboot::Reboots::default(),
             keep_images: false,
+            keep_removed: None,
             remove_down_nodes_after: None,
             traffic_encryption: types::data_path::TrafficEncryption::Off,
             kept_logs: types::kept_logs::KeptLogs::default(),

@@ -6,6 +6,7 @@ use types::backup::{Method, Retention, Snapshot};
 use types::id::ReleaseId;
 use types::local_snapshot::{LocalSnapshot, SnapshotRestore};
 use types::operation::{Integrity, Move, OperationKind, OperationOutcome, Phase, Restore, Verify};
+use types::removal::{Removal, SpareState, Undelete};
 use types::{Annotations, NodeId, Operation, OperationId, Target, TargetId};
 
 use super::Gen;
@@ -25,6 +26,7 @@ impl Gen {
             check_cron: self.text(),
             time_zone: self.text(),
             retention: self.retention(),
+            floor: self.maybe(Self::retention),
             has_cluster_state: self.flip(),
             is_confirmed: self.flip(),
             is_read_only: self.flip(),
@@ -59,6 +61,7 @@ impl Gen {
                 message: self.text(),
                 snapshots: self.list(snapshot),
                 previous: self.text(),
+                is_in_use: self.flip(),
                 repositories: self.list(Self::text),
                 paused_millis: self.number(),
                 copied_bytes: self.number(),
@@ -71,6 +74,19 @@ impl Gen {
     fn retention(&mut self) -> Retention {
         let text = self.pick(&["last=1", "hourly=2,yearly=9"]);
         text.parse().unwrap_or_default()
+    }
+
+    fn removal(&mut self) -> Removal {
+        use SpareState::{Discarded, Expired, Kept, Lost};
+        Removal {
+            user: self.text(),
+            stack: self.maybe(|g| types::id::StackId::random(g.entropy())),
+            removed_at: self.timestamp(),
+            period: Duration::from_secs(self.number()),
+            was_protected: self.flip(),
+            claims: self.list(Self::claim),
+            spare: self.pick(&[Kept, Expired, Discarded, Lost]),
+        }
     }
 
     fn work(&mut self) -> OperationKind {
@@ -109,12 +125,21 @@ impl Gen {
         let snapshot_restore =
             SnapshotRestore { release, snapshot: OperationId::random(self.entropy()) };
 
+        let removal = OperationKind::Removal(Box::new(self.removal()));
+        let undelete = OperationKind::Undelete(Box::new(Undelete {
+            removal: OperationId::random(self.entropy()),
+            displaced_id: OperationId::random(self.entropy()),
+            displaced: self.removal(),
+        }));
+
         self.pick(&[
             OperationKind::Check,
             OperationKind::List,
             backup,
             restore,
             moved,
+            removal,
+            undelete,
             local_snapshot,
             OperationKind::SnapshotRestore(snapshot_restore),
             OperationKind::Verify(Verify::Repository { part }),

@@ -30,6 +30,7 @@ fn object(g: &mut Gen) -> Object {
             cluster.keep_images = g.pick(&[false, true]);
             let week = std::time::Duration::from_secs(604_800);
             cluster.remove_down_nodes_after = g.pick(&[None, Some(week)]);
+            cluster.keep_removed = g.pick(&[None, Some(std::time::Duration::ZERO), Some(week)]);
             cluster.mutes = vec![types::webhook::Mute {
                 key: "node-down node n1".to_owned(),
                 until: types::Timestamp(7),

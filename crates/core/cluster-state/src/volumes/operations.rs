@@ -1,9 +1,11 @@
 //! Backup targets and the operations on volumes. Both tables are small.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use types::id::ReleaseId;
 use types::operation::OperationKind;
+use types::removal::{PERIOD_DEFAULT, Removal};
 use types::{NodeId, Operation, Target};
 
 use crate::state::State;
@@ -27,7 +29,27 @@ impl State {
 
     /// Returns the operation that blocks tasks from using a volume, if any.
     pub fn operation_holding(&self, volume: &str) -> Option<&Arc<Operation>> {
-        self.operations_replacing(volume).find(|operation| operation.holds_volume())
+        self.operations_replacing(volume)
+            .find(|operation| operation.holds_volume() && !self.removes_unclaimed_copy(operation))
+    }
+
+    /// Whether an operation removes a copy of a volume whose tasks use other copies.
+    fn removes_unclaimed_copy(&self, operation: &Operation) -> bool {
+        let mut claims = self.claims_of(&operation.volume).peekable();
+        operation.as_removal().is_some()
+            && claims.peek().is_some()
+            && claims.all(|claim| claim.node != operation.node)
+    }
+
+    /// Returns the records of the removed volumes.
+    pub fn removed_volumes(&self) -> impl Iterator<Item = (&Operation, &Removal)> {
+        let operations = self.operations.iter().map(|operation| &**operation);
+        operations.filter_map(|operation| Some((operation, operation.as_removed_volume()?)))
+    }
+
+    /// How long removed volumes are kept.
+    pub fn keep_removed(&self) -> Duration {
+        self.cluster().and_then(|cluster| cluster.keep_removed).unwrap_or(PERIOD_DEFAULT)
     }
 
     /// Returns the active restores and moves of a volume. Each replaces the copy on its node.

@@ -49,6 +49,7 @@ fn preview() -> Stack {
         ports: BTreeSet::new(),
         logins: BTreeSet::new(),
         quota: Quota::default(),
+        backup_changes: types::backup::SettingsChanges::default(),
         owned: Owned { services: [service_id(COPY)].into(), ..Owned::default() },
         previews: PreviewGrant::default(),
         copy: Some(StackCopy::Preview(Preview::default())),

@@ -1,6 +1,6 @@
 //! Backup targets, methods, snapshots and retention rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -49,6 +49,9 @@ pub const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// The longest timeout of a dump, which is that of any operation.
 pub const DUMP_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3_600);
 
+/// How long the backups from before a deployer's change of backup settings are kept.
+pub const CHANGE_HOLD: Duration = Duration::from_secs(72 * 3_600);
+
 /// When repositories are checked by default: on Sundays at 05:00.
 pub const CHECK_CRON_DEFAULT: &str = "0 5 * * 0";
 
@@ -95,6 +98,8 @@ pub struct Target {
     pub time_zone: String,
     /// Which scheduled backups are kept, unless a volume says otherwise.
     pub retention: Retention,
+    /// Which scheduled backups of volumes are kept, whatever a volume says.
+    pub floor: Option<Retention>,
     /// Whether the cluster state is backed up on the schedule.
     pub has_cluster_state: bool,
     /// Whether the target has passed its check, and its password has been shown.
@@ -122,6 +127,16 @@ impl Target {
             cron => Some(cron),
         }
     }
+}
+
+/// What a stack remembers about changes of its backup settings.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SettingsChanges {
+    /// When a deployer last changed them.
+    pub last_by_deployer: Timestamp,
+    /// Digests of the settings of the services that were removed since anybody's last change. A
+    /// service that returns with the same settings changes nothing.
+    pub removed: BTreeSet<String>,
 }
 
 /// How the data of a volume is read.
@@ -172,6 +187,31 @@ pub struct Retention([u32; Self::PERIODS.len()]);
 impl Retention {
     /// The periods, as restic names them.
     const PERIODS: [&str; 6] = ["last", "hourly", "daily", "weekly", "monthly", "yearly"];
+
+    /// The floor of new targets.
+    pub const FLOOR_DEFAULT: Self = Self([0, 24, 3, 0, 0, 0]);
+
+    /// The retention that deletes nothing.
+    pub const EVERYTHING: Self = Self([65_535, 0, 0, 0, 0, 0]);
+
+    /// Returns the retention that keeps each backup which this one or `floor` keeps.
+    #[must_use]
+    pub fn at_least(self, floor: Option<Self>) -> Self {
+        let floor = floor.unwrap_or(self);
+        Self(std::array::from_fn(|period| self.0[period].max(floor.0[period])))
+    }
+
+    /// Whether it keeps each backup that `other` keeps, whenever the backups were taken.
+    pub fn covers(self, other: Self) -> bool {
+        other.surplus_over(self) == 0
+    }
+
+    /// Returns how many backups at most it keeps that `other` does not.
+    pub fn surplus_over(self, other: Self) -> u32 {
+        // Every rule keeps the newest backup.
+        let surplus = |(own, other): (u32, u32)| own.saturating_sub(other.max(1));
+        self.0.into_iter().zip(other.0).map(surplus).sum()
+    }
 
     /// Each period of which backups are kept, with their number.
     pub fn rules(self) -> impl Iterator<Item = (&'static str, u32)> {

@@ -6,6 +6,7 @@ use crate::backup::{Method, Retention, Snapshot};
 use crate::id::{NodeId, OperationId, ReleaseId};
 use crate::local_snapshot::{LocalSnapshot, SnapshotRestore};
 use crate::meta::Meta;
+use crate::removal::{Removal, Undelete};
 
 /// Work on one copy of a volume, or on the cluster state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +55,10 @@ pub enum OperationKind {
     LocalSnapshot(LocalSnapshot),
     /// Replaces the data of the volume with a local snapshot.
     SnapshotRestore(SnapshotRestore),
+    /// Deletes the volume on the node, and keeps its data for a while.
+    Removal(Box<Removal>),
+    /// Replaces the data of the volume with that of a removal, and binds the volume to the node.
+    Undelete(Box<Undelete>),
 }
 
 /// The ways to test backups.
@@ -143,6 +148,8 @@ pub struct OperationOutcome {
     pub snapshots: Vec<Snapshot>,
     /// The volume that holds the data from before a restore, if there was any.
     pub previous: String,
+    /// Whether a removal has failed because a container refers to the volume.
+    pub is_in_use: bool,
     /// How long containers were paused.
     pub paused_millis: u64,
     /// How much a move has sent.
@@ -243,11 +250,19 @@ impl OperationKind {
             Self::Restore(_) | Self::SnapshotRestore(_) => "restore",
             Self::LocalSnapshot(_) => "snapshot",
             Self::Move(_) => "move",
+            Self::Removal(_) => "removal",
+            Self::Undelete(_) => "undelete",
         }
     }
 
     /// Returns whether the operation replaces the volume's data, which requires its tasks to stop.
     pub fn replaces_data(&self) -> bool {
         matches!(self, Self::Restore(_) | Self::SnapshotRestore(_) | Self::Move(_))
+            || self.is_removal_or_undelete()
+    }
+
+    /// Whether it moves data into or out of the spare of a [removal](crate::removal).
+    pub fn is_removal_or_undelete(&self) -> bool {
+        matches!(self, Self::Removal(_) | Self::Undelete(_))
     }
 }

@@ -144,6 +144,19 @@ impl Engines {
         ignore_not_found(self.call(node, Method::DELETE, path, &Value::Null).await)
     }
 
+    /// Like [`Self::delete`], but also reaches this node through the leader if there is one. The
+    /// leader keeps the data of a volume for a while.
+    pub(crate) async fn delete_through_leader(&self, node: NodeId, path: &str) -> Result<()> {
+        if !self.cx.manager()?.knows_leader() || !standalone::is_up(&self.state, node) {
+            return self.delete(node, path).await.map(drop);
+        }
+
+        let request = request(Method::DELETE, path, &Value::Null)?;
+        let response =
+            Box::pin(remote::forward_to_node(&self.cx, &self.state, node, request)).await?;
+        ignore_not_found(error_for_status(response).await.map(|_| Value::Null)).map(drop)
+    }
+
     /// Sends a `GET` request to each of `nodes`.
     pub(crate) async fn get_each(&self, nodes: BTreeSet<NodeId>, path: &str) -> Responses {
         gather(nodes, |node| self.get(node, path)).await

@@ -13,6 +13,7 @@ use rpc::v1::volumes_client::VolumesClient;
 use serde_json::Value;
 use tonic::Code;
 use types::NodeId;
+use types::removal::is_spare;
 use wire::swarm::v1::ReleaseVolumeRequest;
 
 use super::engines::{Engines, Responses, escape};
@@ -120,7 +121,7 @@ pub(crate) async fn list(engines: &Engines, query: &str) -> Result<Response> {
     let responses = engines.get_all(&format!("/volumes?{query}")).await.checked()?;
     let warnings: Vec<_> = responses.failed.values().map(ToString::to_string).collect();
     let lists = responses.found.into_iter().map(|(node, mut list)| {
-        volumes::hide(&mut list, |name| is_standby(engines, name, node));
+        volumes::hide(&mut list, |name| is_spare(name) || is_standby(engines, name, node));
         (engines.name(node), list)
     });
     Ok(body::ok(&volumes::merged(lists.collect(), &warnings)))
@@ -173,7 +174,7 @@ pub(crate) async fn remove(engines: &Engines, wanted: &str) -> Result<Response> 
         }
         Some(node) if Some(*node) == primary => release(engines, name).await?,
         Some(node) => {
-            engines.delete(*node, &path(name)).await?;
+            engines.delete_through_leader(*node, &path(name)).await?;
             crate::volume_deletion::report(&engines.cx, name, *node).await;
         }
         None if !volume.pending.found.is_empty() => volume.remove_pending(engines).await?,

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use cluster_state::State;
+use control::volume::removal::Deletion;
 use raft_store::ReplicatedStore;
 use raft_store::entropy::random_id;
 use tokio::sync::mpsc;
@@ -24,8 +25,10 @@ use wire::swarm::v1::exec_input::Input;
 use wire::swarm::v1::exec_output::Output;
 
 use crate::leader::one_offs::OneOffs;
+use crate::services::control_api::ControlApi;
 use crate::services::control_api::access::principal;
 use crate::services::control_api::status::OrStatus;
+use crate::volumes::deletion;
 
 /// The number of buffered input or output chunks.
 const QUEUE: usize = 32;
@@ -58,14 +61,15 @@ struct BrokerState {
 #[derive(Clone)]
 pub struct ExecBroker {
     store: Arc<ReplicatedStore>,
+    control: ControlApi,
     inner: Arc<Mutex<BrokerState>>,
     one_offs: OneOffs,
 }
 
 impl ExecBroker {
     /// Creates a broker with no connected nodes.
-    pub fn new(store: Arc<ReplicatedStore>) -> Self {
-        Self { store, inner: Arc::default(), one_offs: OneOffs::default() }
+    pub fn new(store: Arc<ReplicatedStore>, control: ControlApi) -> Self {
+        Self { store, control, inner: Arc::default(), one_offs: OneOffs::default() }
     }
 
     /// Returns the leases that clients renew through this service.
@@ -87,14 +91,22 @@ impl ExecBroker {
         let listener = inner.listeners.get(&node);
         if listener.is_none_or(|listener| listener.try_send(Ok(offer)).is_err()) {
             drop(inner);
-            let name = self.store.state().node_name(node);
-            return Err(Status::failed_precondition(format!(
-                "node {name} takes no commands: it is not connected, or a stock Docker Engine"
-            )));
+            return Err(self.not_connected(node));
         }
 
         inner.offered.insert(id.clone(), offered);
         Ok(id)
+    }
+
+    fn not_connected(&self, node: NodeId) -> Status {
+        let name = self.store.state().node_name(node);
+        Status::failed_precondition(format!(
+            "node {name} takes no commands: it is not connected, or a stock Docker Engine"
+        ))
+    }
+
+    fn is_connected(&self, node: NodeId) -> bool {
+        self.inner().listeners.get(&node).is_some_and(|listener| !listener.is_closed())
     }
 
     /// Relays the client's input to the node until either side closes.
@@ -230,6 +242,18 @@ impl rpc::v1::exec_server::Exec for ExecBroker {
         let state = self.store.state();
         principal(&state)?.may_run(&state, &first).or_status()?;
         let node = node_of(&state, &first)?;
+
+        // The data of a volume is kept for a while, whichever client deletes it.
+        if let Some(Input::Request(request)) = &first.input
+            && let Some(wanted) =
+                Deletion::of(&state, request, node, deletion::requester(&state)?).or_status()?
+        {
+            if !self.is_connected(node) || state.is_node_lost(node) {
+                return Err(self.not_connected(node));
+            }
+            let outputs = Box::pin(deletion::answer(&self.control, &self.store, &wanted)).await?;
+            return Ok(Response::new(ReceiverStream::new(outputs)));
+        }
 
         let (sender, inputs) = mpsc::channel(QUEUE);
         let (outputs, reader) = mpsc::channel(QUEUE);

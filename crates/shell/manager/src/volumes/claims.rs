@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::Change;
-use control::volume::{self, generations};
+use control::volume::{self, generations, removal};
 use raft_store::ReplicatedStore;
 use raft_store::entropy::SystemEntropy;
 use raft_store::offload::blocking_if_large;
@@ -17,6 +17,7 @@ use wire::swarm::v1 as pb;
 
 use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::OrStatus;
+use crate::volumes::deletion::requester;
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -44,6 +45,7 @@ impl VolumesApi {
 
 impl rpc::v1::volumes_server::Volumes for VolumesApi {
     type ListStream = BoxStream<pb::LocalVolume>;
+    type ListRemovedStream = BoxStream<pb::RemovedVolume>;
 
     async fn list(&self, request: Request<pb::ListLocalVolumesRequest>) -> Reply<Self::ListStream> {
         let state = self.control.read().await?;
@@ -62,9 +64,50 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
         &self,
         request: Request<pb::ReleaseVolumeRequest>,
     ) -> Reply<pb::ReleaseVolumeResponse> {
-        let release = |draft: &mut _| volume::release(draft, request.get_ref());
-        self.control.edit(release).await?;
-        Ok(Response::new(pb::ReleaseVolumeResponse {}))
+        let requester = requester(&self.store.state())?;
+        let release = |draft: &mut _| {
+            removal::release(draft, request.get_ref(), &requester, &mut SystemEntropy)
+        };
+        self.control.edit(release).await
+    }
+
+    async fn list_removed(
+        &self,
+        _: Request<pb::ListRemovedVolumesRequest>,
+    ) -> Reply<Self::ListRemovedStream> {
+        let state = self.control.read().await?;
+        let stream = tokio_stream::iter(removal::list(&state).into_iter().map(Ok));
+        Ok(Response::new(Box::pin(stream)))
+    }
+
+    async fn undelete(
+        &self,
+        request: Request<pb::UndeleteVolumesRequest>,
+    ) -> Reply<pb::UndeleteVolumesResponse> {
+        let requester = requester(&self.store.state())?;
+        let undelete = |draft: &mut _| {
+            removal::undelete(draft, request.get_ref(), &requester, &mut SystemEntropy)
+        };
+        self.control.edit(undelete).await
+    }
+
+    async fn set_keep_removed(
+        &self,
+        request: Request<pb::SetKeepRemovedRequest>,
+    ) -> Reply<pb::SetKeepRemovedResponse> {
+        let period = Duration::from_secs(request.get_ref().period_secs);
+        let changed = self.control.edit(|draft: &mut _| removal::set_period(draft, period)).await?;
+        Ok(Response::new(pb::SetKeepRemovedResponse { changed: changed.into_inner() }))
+    }
+
+    async fn report_spare(
+        &self,
+        request: Request<pb::ReportSpareRequest>,
+    ) -> Reply<pb::ReportSpareResponse> {
+        let node = Caller::of(&request)?.node_id()?;
+        let request = request.into_inner();
+        self.control.edit(|draft: &mut _| removal::report_spare(draft, node, request)).await?;
+        Ok(Response::new(pb::ReportSpareResponse {}))
     }
 
     async fn report_deletion(

@@ -184,7 +184,10 @@ pub(super) fn describe_request(call: &str, bytes: &[u8]) -> Option<String> {
         "Volumes/Release" => {
             let request = pb::ReleaseVolumeRequest::decode(bytes).ok()?;
             words.value("node", &request.node_id).flag("force", request.force);
-            words.flag("dry-run", request.dry_run)
+            words.flag("now", request.now).flag("dry-run", request.dry_run)
+        }
+        "Volumes/Undelete" => {
+            words.each("id", &pb::UndeleteVolumesRequest::decode(bytes).ok()?.ids)
         }
         "Variables/Change" => words.variables(&Message::decode(bytes).ok()?),
         "Copies/OpenPreview" | "Copies/RemovePreview" | "Copies/GrantPreviews" => {

@@ -124,6 +124,7 @@ impl FirstMessage {
             name if name.starts_with("Users/") || name.starts_with("Alerts/") => {
                 ById::decode(bytes).ok()?.id
             }
+            "Volumes/Undelete" => pb::UndeleteVolumesRequest::decode(bytes).ok()?.names.join(","),
             "Authority/Admit" => pb::AdmitRequest::decode(bytes).ok()?.node_ids.join(","),
             "Cluster/Rebalance" => pb::RebalanceRequest::decode(bytes).ok()?.service_id,
             "Exec/Run" => match pb::ExecInput::decode(bytes).ok()?.input? {

@@ -88,6 +88,11 @@ impl Space {
     }
 }
 
+/// Whether the disk of a directory has less free space than the reserve.
+pub(crate) fn is_almost_full(dir: &Path) -> bool {
+    Space::of(dir).is_ok_and(|space| space.check(0).is_err())
+}
+
 /// The local snapshots of a node.
 pub(crate) struct Store {
     /// The directory of the journals.
@@ -225,8 +230,7 @@ pub(crate) async fn maintain(node: &Node) -> Infallible {
     let mut evicted = BTreeSet::new();
 
     loop {
-        for id in store.prune(|dir| Space::of(dir).is_ok_and(|space| space.check(0).is_err())).await
-        {
+        for id in store.prune(is_almost_full).await {
             tracing::warn!(%id, "deleted a snapshot because its disk is almost full");
             evicted.insert(id);
         }

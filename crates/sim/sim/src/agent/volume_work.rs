@@ -53,6 +53,7 @@ fn add_target(draft: &mut Draft) -> crate::script::edits::Edited {
         password: <_>::default(),
         cron: "@yearly".to_owned(),
         check_cron: String::new(),
+        floor: None,
         time_zone: String::new(),
         retention: <_>::default(),
         has_cluster_state: false,

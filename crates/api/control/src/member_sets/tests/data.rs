@@ -210,6 +210,7 @@ pub(super) fn target() -> Target {
         password: Default::default(),
         cron: "@yearly".to_owned(),
         check_cron: String::new(),
+        floor: None,
         time_zone: String::new(),
         retention: types::backup::Retention::default(),
         has_cluster_state: false,

@@ -8,8 +8,8 @@ use volume_operations::snapshots::Snapshot;
 use wire::swarm::v1 as pb;
 
 use super::target::repository_of;
-use crate::volume::discarded;
 use crate::volume::list::describe_image_volume;
+use crate::volume::{discarded, removal};
 
 /// The maximum number of blobs that an order names. It keeps the message small. A backup includes
 /// further blobs too, but does not notice that one of them is missing.
@@ -25,8 +25,9 @@ pub fn orders(state: &State, node: NodeId) -> pb::OperationOrders {
         .filter_map(|operation| order_for(state, operation, node))
         .collect();
     let discarded_volumes = discarded::on_node(state, node);
+    let spares = removal::orders(state, node);
     let mut message =
-        pb::OperationOrders { orders, discarded_volumes, ..pb::OperationOrders::default() };
+        pb::OperationOrders { orders, discarded_volumes, spares, ..pb::OperationOrders::default() };
 
     for snapshot in Snapshot::all(state) {
         for part in snapshot.parts.iter().filter(|part| part.operation.node == node) {
@@ -54,8 +55,9 @@ pub fn arriving(state: &State, node: NodeId) -> Vec<&ContainerSpec> {
 fn order_for(state: &State, operation: &Operation, node: NodeId) -> Option<pb::OperationOrder> {
     let mut order = if operation.as_move().is_some() {
         move_order(state, operation, node)
-    } else if operation.release().is_some() {
+    } else if operation.release().is_some() || operation.work.is_removal_or_undelete() {
         pb::OperationOrder {
+            cluster_id: state.cluster()?.id.to_string(),
             operation: Some(operation.into()),
             hostname: state.node_name(node),
             ..pb::OperationOrder::default()
@@ -100,6 +102,7 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
     };
 
     let together = volume_operations::captured_together(state, operation);
+    let change = volume_operations::SettingsChange::of(state, volume);
     Some(pb::OperationOrder {
         operation: Some(operation.into()),
         captured_together: together.iter().map(ToString::to_string).collect(),
@@ -109,6 +112,8 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
         inner_volumes: inner_volumes(state, operation),
         writers: writers(state, operation),
         epoch: state.epoch(),
+        settings_change: change.map_or(0, |change| change.0.0),
+        holds_earlier_backups: change.and_then(|change| change.held_until(state.time())).is_some(),
         blob_files: blob_files(state, operation),
         location: target.location.clone(),
         credentials: wire::operation::credentials(target),

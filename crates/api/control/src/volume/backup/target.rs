@@ -8,7 +8,7 @@ use cluster_state::{Action, Draft, Key, Kind, State};
 use ring::hmac;
 use types::backup::{self, Retention};
 use types::claim::is_volume_name;
-use types::level::{BACKUP_CHECKS, BACKUPS};
+use types::level::{BACKUP_CHECKS, BACKUPS, UNDELETE};
 use types::{Annotations, Entropy, Meta, SecretBytes, Target, TargetId};
 use wire::swarm::v1 as pb;
 
@@ -80,6 +80,7 @@ pub fn add_target(
         check_cron: String::new(),
         time_zone: String::new(),
         retention: Retention::default(),
+        floor: (state.feature_level() >= UNDELETE).then_some(Retention::FLOOR_DEFAULT),
         has_cluster_state: true,
         is_confirmed: false,
         is_read_only: false,
@@ -144,6 +145,9 @@ fn apply_changes(state: &State, mut target: Target, changes: pb::TargetChanges) 
         target.retention =
             text.parse().or_else(|why| invalid(format!("invalid retention: {why}")))?;
     }
+    if let Some(text) = changes.floor {
+        target.floor = parse_floor(state, &text)?;
+    }
     target.cron = changes.cron.unwrap_or(target.cron);
     target.time_zone = changes.time_zone.unwrap_or(target.time_zone);
     target.has_cluster_state = changes.has_cluster_state.unwrap_or(target.has_cluster_state);
@@ -152,6 +156,15 @@ fn apply_changes(state: &State, mut target: Target, changes: pb::TargetChanges) 
     check_schedules(&target)?;
     check_credentials(&target)?;
     Ok(target)
+}
+
+fn parse_floor(state: &State, text: &str) -> Result<Option<Retention>> {
+    if text.trim() == "0" {
+        return Ok(None);
+    }
+
+    crud::require_level(state, UNDELETE, "a floor for retention")?;
+    text.parse().map(Some).or_else(|why| invalid(format!("invalid floor: {why}; use 0 for none")))
 }
 
 fn check_schedules(target: &Target) -> Result<()> {

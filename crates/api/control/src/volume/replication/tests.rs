@@ -287,7 +287,7 @@ fn the_copies_are_neither_pinned_nor_removed_one_by_one() {
             name: "data".to_owned(),
             node_id,
             force: true,
-            dry_run: false,
+            ..<_>::default()
         };
         world.edit(|draft, _| volume::release(draft, &request))
     };

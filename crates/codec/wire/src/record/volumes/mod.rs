@@ -3,4 +3,5 @@
 pub(super) mod claim;
 pub mod generation;
 pub mod operation;
+mod removal;
 pub mod replication;

@@ -8,9 +8,11 @@ use types::backup::{Method, Retention, Snapshot};
 use types::id::ReleaseId;
 use types::local_snapshot::{LocalSnapshot, SnapshotRestore};
 use types::operation::{Integrity, Move, OperationKind, OperationOutcome, Phase, Restore, Verify};
+use types::removal::Undelete;
 use types::writer::ServiceImage;
 use types::{Annotations, NodeId, Operation, OperationId, SecretBytes, Target, TargetId};
 
+use super::removal::{read_removal, removal};
 use crate::record::field::{
     RecordError, Result, id, id_bytes, meta, optional_id, optional_id_bytes, read_meta,
 };
@@ -44,6 +46,7 @@ pub fn public_settings(target: &Target) -> v1::TargetSettings {
         check_cron: target.check_cron.clone(),
         time_zone: target.time_zone.clone(),
         retention: target.retention.to_string(),
+        floor: target.floor.map(|floor| floor.to_string()).unwrap_or_default(),
         has_cluster_state: target.has_cluster_state,
         confirmed: target.is_confirmed,
         read_only: target.is_read_only,
@@ -75,6 +78,10 @@ pub(crate) fn read_target(record: v1::TargetRecord) -> Result<Target> {
         check_cron: settings.check_cron,
         time_zone: settings.time_zone,
         retention: read_retention(&settings.retention)?,
+        floor: match settings.floor.as_str() {
+            "" => None,
+            text => Some(read_retention(text)?),
+        },
         has_cluster_state: settings.has_cluster_state,
         is_confirmed: settings.confirmed,
         is_read_only: settings.read_only,
@@ -97,6 +104,11 @@ impl From<&Operation> for v1::OperationRecord {
             work: Some(v1::OperationWork { kind: Some(work(&operation.work)) }),
             phase: OperationPhase::from(operation.phase).into(),
             outcome: Some((&operation.outcome).into()),
+            removal: match &operation.work {
+                OperationKind::Removal(work) => Some(removal(work)),
+                OperationKind::Undelete(work) => Some(removal(&work.displaced)),
+                _ => None,
+            },
         }
     }
 }
@@ -114,7 +126,7 @@ impl TryFrom<v1::OperationRecord> for Operation {
             slot: record.slot,
             node: id("node_id", &record.node_id, NodeId::from_bytes)?,
             target: record.target,
-            work: read_work(kind.ok_or(RecordError::Unknown("work"))?)?,
+            work: read_work(kind.ok_or(RecordError::Unknown("work"))?, record.removal)?,
             phase: phase.map_err(|_| RecordError::Unknown("phase"))?.into(),
             outcome: record.outcome.unwrap_or_default().into(),
         })
@@ -129,6 +141,11 @@ fn work(work: &OperationKind) -> Kind {
     match work {
         OperationKind::Check => Kind::Check(true),
         OperationKind::List => Kind::List(true),
+        OperationKind::Removal(_) => Kind::Remove(true),
+        OperationKind::Undelete(undelete) => Kind::Undelete(v1::UndeleteWork {
+            removal_id: id_bytes(undelete.removal.to_bytes()),
+            displaced_id: id_bytes(undelete.displaced_id.to_bytes()),
+        }),
         OperationKind::Verify(Verify::Repository { part }) => Kind::CheckPart(*part),
         OperationKind::Verify(Verify::Snapshot { prefix }) => Kind::VerifySnapshot(prefix.clone()),
         OperationKind::Backup { method, retention } => {
@@ -168,10 +185,16 @@ fn work(work: &OperationKind) -> Kind {
     }
 }
 
-fn read_work(kind: Kind) -> Result<OperationKind> {
+fn read_work(kind: Kind, removal: Option<v1::RemovalRecord>) -> Result<OperationKind> {
     Ok(match kind {
         Kind::Check(_) => OperationKind::Check,
         Kind::List(_) => OperationKind::List,
+        Kind::Remove(_) => OperationKind::Removal(Box::new(read_removal(removal)?)),
+        Kind::Undelete(record) => OperationKind::Undelete(Box::new(Undelete {
+            removal: id("removal_id", &record.removal_id, OperationId::from_bytes)?,
+            displaced_id: id("displaced_id", &record.displaced_id, OperationId::from_bytes)?,
+            displaced: read_removal(removal)?,
+        })),
         Kind::CheckPart(part) => OperationKind::Verify(Verify::Repository { part }),
         Kind::VerifySnapshot(prefix) => OperationKind::Verify(Verify::Snapshot { prefix }),
         Kind::Backup(backup) => OperationKind::Backup {
@@ -324,6 +347,7 @@ impl From<&OperationOutcome> for v1::OperationOutcome {
             message: outcome.message.clone(),
             snapshots: outcome.snapshots.iter().map(snapshot).collect(),
             previous_volume: outcome.previous.clone(),
+            in_use: outcome.is_in_use,
             repositories: outcome.repositories.clone(),
             paused_ms: outcome.paused_millis,
             copied_bytes: outcome.copied_bytes,
@@ -350,6 +374,7 @@ impl From<v1::OperationOutcome> for OperationOutcome {
             message: outcome.message,
             snapshots: outcome.snapshots.into_iter().map(snapshot).collect(),
             previous: outcome.previous_volume,
+            is_in_use: outcome.in_use,
             repositories: outcome.repositories,
             paused_millis: outcome.paused_ms,
             copied_bytes: outcome.copied_bytes,

@@ -1,0 +1,245 @@
+//! Moves the data of a removed volume into its spare, and back.
+//!
+//! Each step is one exchange of two directories, and a spare gets its record before it gets data.
+//! So after a power cut every directory is whole and says what it is, and the job finds out from
+//! the directories which steps remain. See `design/undelete.md`.
+
+mod record;
+pub(crate) mod spares;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use executor::VolumeStorage;
+use tokio::time::{Instant, sleep};
+use types::operation::{OperationOutcome, Phase};
+use types::removal::{Undelete, spare_name};
+use volume_replica::Programs;
+
+use crate::disk::{self, DATA};
+use crate::error::{Error, Result};
+use crate::job::Job;
+use crate::journal::Journal;
+use crate::local_snapshot::store::is_almost_full;
+use crate::node::RETRY_DELAY;
+use crate::restore::{await_release, await_sync};
+
+/// How long the engine may refuse the deletion. The containers of a removed service exist for a
+/// moment after their tasks have ended. The client asks again if it takes longer.
+const REFUSAL_TIME_MAX: Duration = Duration::from_millis(500);
+const REFUSAL_PAUSE: Duration = Duration::from_millis(10);
+
+/// The directory beside a spare's data in which the copy of a replicated volume is made.
+const STAGING: &str = "swarmd-saving";
+
+/// Deletes the volume of a removal, and keeps its data in the spare.
+pub(crate) async fn remove(job: &Job) -> Result<OperationOutcome> {
+    job.await_swapping().await?;
+    let _working = job.node.spares.work().await;
+    let volume = &job.operation.volume;
+    let spare = spare_name(volume, job.operation.id);
+
+    let data = local_directory(job, volume).await?;
+    if job.node.volumes().replicated(volume).await.is_ok_and(|found| found.is_some()) {
+        Box::pin(save_replicated(job, &spare)).await?;
+        return outcome_with(job, spare).await;
+    }
+
+    if let Some(data) = data.as_deref().filter(|data| !disk::is_empty(data)) {
+        if let Some(user) = job.node.volumes().users(volume).await?.pop() {
+            return Ok(in_use(format!("container {:.12} uses the volume", user.id)));
+        }
+        match set_aside(job, data, &spare).await {
+            // The user is making room, and such a disk would not keep the spare anyway.
+            Err(_) if is_almost_full(data) => {}
+            other => other?,
+        }
+    }
+
+    if let Some(refusal) = delete(job, volume).await? {
+        if let (Some(data), Some(kept)) = (data, local_directory(job, &spare).await?) {
+            put_back(job, &kept, &data).await?;
+        }
+        return Ok(in_use(refusal));
+    }
+    outcome_with(job, spare).await
+}
+
+/// Gives the volume of an undelete the data of its spare. What it had becomes a spare in turn.
+pub(crate) async fn undelete(
+    job: &Job,
+    journal: &mut Journal,
+    work: &Undelete,
+) -> Result<OperationOutcome> {
+    let volume = &job.operation.volume;
+    let source = spare_name(volume, work.removal);
+    let displaced = spare_name(volume, work.displaced_id);
+
+    // No task stops for data that is gone.
+    if job.operation.phase <= Phase::Running {
+        whole_spare(job, &source).await?;
+        job.report(Phase::Stopping, &OperationOutcome::default()).await;
+    }
+    job.await_swapping().await?;
+
+    let _working = job.node.spares.work().await;
+    match &journal.record.destination {
+        Some(data) if journal.is_swapped() => job.unless_canceled(await_sync(data)).await?,
+        _ => Box::pin(bring_back(job, journal, &source, &displaced)).await?,
+    }
+
+    let _the_keeper_of_spares_retries = job.node.volumes().remove(&source).await;
+    outcome_with(job, displaced).await
+}
+
+async fn bring_back(job: &Job, journal: &mut Journal, source: &str, displaced: &str) -> Result<()> {
+    let volumes = job.node.volumes();
+    let volume = &job.operation.volume;
+    let kept = whole_spare(job, source).await?;
+    if volumes.replicated(volume).await?.is_some() {
+        return Err(Error::new(format!("volume {volume:?} is still replicated on this node"))
+            .hint("try again in a moment"));
+    }
+
+    if volumes.storage(volume).await?.is_none() {
+        journal.update(|record| record.created = Some(volume.clone())).await?;
+    }
+    let data = volumes.create(volume).await?;
+    await_release(job).await?;
+    let noted = journal.update(|record| {
+        record.restored = disk::inode(&kept);
+        record.destination = Some(data.clone());
+    });
+    noted.await?;
+
+    if !disk::is_empty(&data) {
+        set_aside(job, &data, displaced).await?;
+    }
+    let exchanged = async {
+        record::copy_markers(&kept, &data).await?;
+        exchange(job, &kept, &data).await
+    };
+    let result = exchanged.await;
+
+    // A failure lets the tasks start again, and they must find the data that they had.
+    if result.is_err()
+        && let Some(newer) = local_directory(job, displaced).await?
+    {
+        put_back(job, &newer, &data).await?;
+    }
+    result
+}
+
+/// Returns the directory of a local volume. It waits for an engine that does not answer, as after a
+/// reboot, because a failure could leave the volume empty and let its tasks start.
+async fn local_directory(job: &Job, name: &str) -> Result<Option<PathBuf>> {
+    loop {
+        match job.node.volumes().storage(name).await {
+            Ok(Some(VolumeStorage::Local(_))) => return job.node.volumes().directory(name).await,
+            Ok(_) => return Ok(None),
+            Err(error) => tracing::debug!(volume = name, ?error, "cannot find a volume; retrying"),
+        }
+        job.unless_canceled(sleep(RETRY_DELAY)).await?;
+    }
+}
+
+/// Returns the directory of a spare whose deletion has not begun.
+async fn whole_spare(job: &Job, spare: &str) -> Result<PathBuf> {
+    let found = local_directory(job, spare).await?;
+    found.filter(|data| !record::is_condemned(data) && !disk::is_empty(data)).ok_or_else(|| {
+        Error::new("the data of the removed volume no longer exists").hint("restore a backup")
+    })
+}
+
+/// Creates a spare with its record and the markers of `data`, and returns its empty directory.
+async fn prepare_spare(job: &Job, data: &Path, spare: &str) -> Result<PathBuf> {
+    let kept = job.node.volumes().create(spare).await?;
+    if record::is_condemned(&kept) {
+        return Err(Error::new("an interrupted attempt is being cleaned up").hint("try again"));
+    }
+    if !disk::is_empty(&kept) {
+        return Err(Error::new(
+            "something has written to the volume during an interrupted attempt",
+        )
+        .hint("`swarmctl volume ls --removed` lists its earlier data"));
+    }
+
+    record::write(&kept, job).await?;
+    record::copy_markers(data, &kept).await?;
+    Ok(kept)
+}
+
+async fn set_aside(job: &Job, data: &Path, spare: &str) -> Result<()> {
+    let kept = prepare_spare(job, data, spare).await?;
+    exchange(job, data, &kept).await
+}
+
+/// Undoes [`set_aside`], if that has happened.
+async fn put_back(job: &Job, kept: &Path, data: &Path) -> Result<()> {
+    while disk::is_empty(data) && !disk::is_empty(kept) {
+        let _the_data_matters_more = record::copy_markers(kept, data).await;
+        if let Err(error) = exchange(job, kept, data).await {
+            tracing::warn!(?error, "cannot give a volume its data back; retrying");
+            job.unless_canceled(sleep(RETRY_DELAY)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Exchanges two directories durably. Unless the job is canceled, an error has changed nothing.
+async fn exchange(job: &Job, one: &Path, other: &Path) -> Result<()> {
+    disk::exchange_directories(one, other)?;
+    if disk::sync_parents(one.to_owned(), other.to_owned()).await.is_err() {
+        job.unless_canceled(await_sync(other)).await?;
+    }
+    Ok(())
+}
+
+/// Deletes a volume in the engine. Returns the engine's reason if it refuses.
+async fn delete(job: &Job, volume: &str) -> Result<Option<String>> {
+    let deadline = Instant::now() + REFUSAL_TIME_MAX;
+    loop {
+        let pause = match job.node.volumes().try_remove(volume).await? {
+            Ok(()) => return Ok(None),
+            Err(error) if error.is_temporary() => RETRY_DELAY,
+            Err(_) if Instant::now() < deadline => REFUSAL_PAUSE,
+            Err(refusal) => return Ok(Some(refusal.to_string())),
+        };
+        job.unless_canceled(sleep(pause)).await?;
+    }
+}
+
+/// Copies a replicated volume into its spare, which is on another file system. The leader deletes
+/// both copies afterwards.
+async fn save_replicated(job: &Job, spare: &str) -> Result<()> {
+    let is_saved = local_directory(job, spare).await?.is_some_and(|kept| !disk::is_empty(&kept));
+    let data = local_directory(job, &job.operation.volume).await?;
+    let Some(data) = data.filter(|data| !is_saved && !disk::is_empty(data)) else {
+        return Ok(());
+    };
+    await_release(job).await?;
+
+    let kept = prepare_spare(job, &data, spare).await?;
+    let staging = kept.with_file_name(STAGING);
+    let copy = staging.join(DATA);
+    disk::remove(&staging).await?;
+
+    let programs = Programs::default().canceled_by(job.cancel.clone());
+    let hint = "free space on that node, or remove the volume with --now, which keeps nothing";
+    programs.copy(&data, &copy, hint).await.map_err(Error::new)?;
+    exchange(job, &copy, &kept).await?;
+    disk::remove(&staging).await
+}
+
+/// Returns the outcome that names a spare, if that has data.
+async fn outcome_with(job: &Job, spare: String) -> Result<OperationOutcome> {
+    let has_data = local_directory(job, &spare).await?.is_some_and(|kept| !disk::is_empty(&kept));
+    let previous = if has_data { spare } else { String::new() };
+    Ok(OperationOutcome { previous, ..OperationOutcome::default() })
+}
+
+fn in_use(message: String) -> OperationOutcome {
+    OperationOutcome { message, is_in_use: true, ..OperationOutcome::default() }
+}
