@@ -8,6 +8,7 @@
 
 mod backups;
 mod container;
+mod deployers;
 mod engines;
 mod generator;
 mod history;

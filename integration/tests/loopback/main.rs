@@ -89,6 +89,7 @@ mod stalls;
 mod static_addresses;
 mod stored_state;
 mod support;
+mod undelete;
 mod unlock_keys;
 mod unsupported;
 mod upgrade_snapshots;

@@ -2,6 +2,7 @@
 
 mod lost_nodes;
 mod storage;
+mod undelete;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -187,7 +187,7 @@ fn backups_of_an_empty_copy_neither_displace_the_data_nor_replace_it() -> Result
     let (Some(_), Some(cluster)) = (program_or_skip("restic")?, cluster(1, 1)?) else {
         return Ok(());
     };
-    add_target(&cluster, 0, "--cluster-state=false")?.ok()?;
+    add_target(&cluster, 0, "--cluster-state=false --keep-at-least=0")?.ok()?;
     let labels = ["to=disk", "cron=* * * * *", "keep=last=1"];
     let labels = labels.map(|label| format!(",volume-label=swarm.volume.backup.{label}"));
     let mount = format!("{MOUNT}{}", labels.concat());

@@ -138,7 +138,8 @@ fn an_image_volume_is_kept_until_its_node_is_lost() -> Result<()> {
     shop.sees("shop_db", ROWS, "6\n")?;
     shop.compose("down -v")?.ok()?;
     for host in [1, 2] {
-        assert_eq!(shop.docker(host, "volume ls -q")?, "");
+        let left = shop.docker(host, "volume ls -q")?;
+        assert!(left.lines().all(types::removal::is_spare), "{left}");
     }
     Ok(())
 }

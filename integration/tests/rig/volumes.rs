@@ -111,7 +111,7 @@ fn a_pruned_volume_is_not_replaced_by_an_empty_one_until_it_is_removed() -> Resu
     ctl(&cluster, "service rm db")?.ok()?;
     wait_output(&cluster, "volume ls", "pinned")?;
     cluster.wait("the volume to be removed", SOON, |cluster| {
-        ctl(cluster, "volume rm data")?.ok().map(Some)
+        ctl(cluster, "volume rm --now data")?.ok().map(Some)
     })?;
     assert_eq!(volumes(&cluster, host)?.trim(), "");
     Ok(())

@@ -74,6 +74,11 @@ impl Deletion {
     }
 }
 
+/// Whether a request lists the volumes of an engine.
+pub fn is_list(method: &Method, path: &str) -> bool {
+    method == Method::GET && crate::route::split(path).1[..] == ["volumes"]
+}
+
 /// Removes volumes from an engine's list.
 pub fn hide(list: &mut Value, is_hidden: impl Fn(&str) -> bool) {
     if let Some(all) = list.get_mut("Volumes").and_then(Value::as_array_mut) {

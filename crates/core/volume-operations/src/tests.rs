@@ -23,6 +23,7 @@ mod image_volumes;
 mod moments;
 mod moves;
 mod recovery;
+mod removals;
 mod replicated_undo;
 mod restored_images;
 mod state_backups;

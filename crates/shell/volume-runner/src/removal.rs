@@ -15,7 +15,7 @@ use std::time::Duration;
 use executor::VolumeStorage;
 use tokio::time::{Instant, sleep};
 use types::operation::{OperationOutcome, Phase};
-use types::removal::{Undelete, spare_name};
+use types::removal::{LIST_HINT, Undelete, spare_name};
 use volume_replica::Programs;
 
 use crate::disk::{self, DATA};
@@ -59,9 +59,7 @@ pub(crate) async fn remove(job: &Job) -> Result<OperationOutcome> {
     }
 
     if let Some(refusal) = delete(job, volume).await? {
-        if let (Some(data), Some(kept)) = (data, local_directory(job, &spare).await?) {
-            put_back(job, &kept, &data).await?;
-        }
+        put_back(job, &spare).await?;
         return Ok(in_use(refusal));
     }
     outcome_with(job, spare).await
@@ -87,7 +85,15 @@ pub(crate) async fn undelete(
     let _working = job.node.spares.work().await;
     match &journal.record.destination {
         Some(data) if journal.is_swapped() => job.unless_canceled(await_sync(data)).await?,
-        _ => Box::pin(bring_back(job, journal, &source, &displaced)).await?,
+        _ => {
+            if let Err(error) = Box::pin(bring_back(job, journal, &source, &displaced)).await {
+                // A failure lets the tasks start again, and they must find the data that they had.
+                if !journal.is_swapped() {
+                    put_back(job, &displaced).await?;
+                }
+                return Err(error);
+            }
+        }
     }
 
     let _the_keeper_of_spares_retries = job.node.volumes().remove(&source).await;
@@ -117,19 +123,8 @@ async fn bring_back(job: &Job, journal: &mut Journal, source: &str, displaced: &
     if !disk::is_empty(&data) {
         set_aside(job, &data, displaced).await?;
     }
-    let exchanged = async {
-        record::copy_markers(&kept, &data).await?;
-        exchange(job, &kept, &data).await
-    };
-    let result = exchanged.await;
-
-    // A failure lets the tasks start again, and they must find the data that they had.
-    if result.is_err()
-        && let Some(newer) = local_directory(job, displaced).await?
-    {
-        put_back(job, &newer, &data).await?;
-    }
-    result
+    record::copy_markers(&kept, &data).await?;
+    exchange(job, &kept, &data).await
 }
 
 /// Returns the directory of a local volume. It waits for an engine that does not answer, as after a
@@ -163,7 +158,7 @@ async fn prepare_spare(job: &Job, data: &Path, spare: &str) -> Result<PathBuf> {
         return Err(Error::new(
             "something has written to the volume during an interrupted attempt",
         )
-        .hint("`swarmctl volume ls --removed` lists its earlier data"));
+        .hint(format!("its earlier data is kept; {LIST_HINT}")));
     }
 
     record::write(&kept, job).await?;
@@ -177,7 +172,12 @@ async fn set_aside(job: &Job, data: &Path, spare: &str) -> Result<()> {
 }
 
 /// Undoes [`set_aside`], if that has happened.
-async fn put_back(job: &Job, kept: &Path, data: &Path) -> Result<()> {
+async fn put_back(job: &Job, spare: &str) -> Result<()> {
+    let data = local_directory(job, &job.operation.volume).await?;
+    let (Some(data), Some(kept)) = (&data, &local_directory(job, spare).await?) else {
+        return Ok(());
+    };
+
     while disk::is_empty(data) && !disk::is_empty(kept) {
         let _the_data_matters_more = record::copy_markers(kept, data).await;
         if let Err(error) = exchange(job, kept, data).await {

@@ -19,6 +19,7 @@ mod protection;
 mod quota;
 mod refusals;
 mod registry_logins;
+mod removed_volumes;
 mod reuse;
 mod shared_networks;
 mod variables;

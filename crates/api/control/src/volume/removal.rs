@@ -11,7 +11,7 @@ use cluster_state::{Action, Draft, Kind, State, Step};
 use types::access::{Login, Role};
 use types::claim::is_volume_name;
 use types::level::UNDELETE;
-use types::removal::{NOW_QUERY, PERIOD_MAX, SpareState, is_spare, removal_of_spare};
+use types::removal::{LIST_HINT, NOW_QUERY, PERIOD_MAX, SpareState, is_spare, removal_of_spare};
 use types::{Cluster, Entropy, NodeId, Operation, OperationId, Timestamp};
 use volume_operations::removal::{self, NoUndo, SpareNews, VolumeCopy};
 use wire::swarm::v1 as pb;
@@ -250,10 +250,9 @@ fn check_ids(state: &State, request: &pb::UndeleteVolumesRequest) -> Result<()> 
     };
     match request.ids.iter().find(|prefix| !selects(prefix)) {
         None => Ok(()),
-        Some(prefix) => refuse(
-            &format!("no removal of these volumes has the ID {prefix:?}"),
-            "`swarmctl volume ls --removed` lists them",
-        ),
+        Some(prefix) => {
+            refuse(&format!("no removal of these volumes has the ID {prefix:?}"), LIST_HINT)
+        }
     }
 }
 

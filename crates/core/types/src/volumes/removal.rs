@@ -28,6 +28,9 @@ pub const NOW_QUERY: &str = "swarmd-now=1";
 /// absent if nothing was kept.
 pub const KEPT_UNTIL_HEADER: &str = "swarmd-kept-until";
 
+/// The hint for a user who has to find a removed volume.
+pub const LIST_HINT: &str = "`swarmctl volume ls --removed` lists the removed volumes";
+
 const SPARE_INFIX: &str = ".removed-";
 
 /// The parameters of a removal.

@@ -5,7 +5,7 @@
 
 use cluster_state::{Action, Key, Plan, State, Step};
 use types::operation::{OperationKind, Phase};
-use types::removal::{Removal, SpareState};
+use types::removal::{LIST_HINT, Removal, SpareState};
 use types::{NodeId, Operation, OperationId, Refusal, Timestamp};
 
 use crate::controller::has_passed;
@@ -58,8 +58,7 @@ pub fn discard(view: &State, id: OperationId) -> Result<Action> {
     let Some((record, _)) =
         removed.find(|(record, removal)| record.id == id && removal.can_be_undone())
     else {
-        let hint = "`swarmctl volume ls --removed` lists them";
-        return Err(Refusal::new("no removed volume has this name", hint));
+        return Err(Refusal::new("no removed volume has this name", LIST_HINT));
     };
     if is_being_undeleted(view, id) {
         return Err(Refusal::new("the volume is being undeleted", "wait for that to end"));

@@ -9,7 +9,7 @@ use cluster_state::{Action, Key, State};
 use types::generation::Generation;
 use types::id::StackId;
 use types::operation::{OperationKind, OperationOutcome, Phase};
-use types::removal::{Removal, Undelete};
+use types::removal::{LIST_HINT, Removal, Undelete};
 use types::{Claim, Entropy, Meta, Operation, OperationId, Refusal};
 use volume_claims::{Data, next_generation};
 
@@ -59,7 +59,7 @@ pub fn choose<'a>(view: &'a State, volume: &str, ids: &[String]) -> Result<Chose
         [only] => Ok(only),
         [] => Err(Refusal::new(
             format!("no removed volume is named {volume:?}"),
-            "`swarmctl volume ls --removed` lists them; for an older one, restore a backup",
+            format!("{LIST_HINT}; for an older one, restore a backup"),
         )),
         _ => {
             let candidates: Vec<_> =

@@ -114,3 +114,23 @@ async fn a_restored_cluster_keeps_the_snapshots_of_its_original_until_that_is_lo
     store.keep_last(false).await.unwrap();
     assert_eq!(store.days().await, [113]);
 }
+
+#[tokio::test]
+#[ignore = "soak: runs restic many times"]
+async fn a_hold_keeps_the_snapshots_from_before_a_change_of_settings_and_no_others() {
+    let Some(mut store) = Store::new().await else { return };
+    store.back_up(101, FILES).await;
+    store.order.settings_change = 1;
+    store.back_up(102, FILES).await;
+
+    store.order.settings_change = 2;
+    store.order.holds_earlier_backups = true;
+    store.back_up(103, FILES).await;
+    store.back_up(104, FILES).await;
+    store.keep_last(false).await.unwrap();
+    assert_eq!(store.days().await, [101, 102, 104]);
+
+    store.order.holds_earlier_backups = false;
+    store.keep_last(false).await.unwrap();
+    assert_eq!(store.days().await, [104]);
+}
