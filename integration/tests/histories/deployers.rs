@@ -38,7 +38,8 @@ const REGRESSIONS: [&str; 4] = [
     "target plain; up; write; await-backups; shorten compose; lengthen; shorten docker",
     "target floor; up; write; await-backups; shorten down-up",
     "target floor; up; write; remove old-down; overreach; up; write; undelete",
-    "target floor; up; await-backups; write; restore; remove-spares; write; remove force; undelete; up",
+    "target floor; up; await-backups; write; restore; remove-spares; write; remove force; \
+     undelete; up",
 ];
 
 /// What a deployer may try, and must not achieve. `SPARES` stands for those of removed volumes.
@@ -142,6 +143,7 @@ impl Pipeline {
     }
 
     fn up(&mut self) -> Result<()> {
+        let backup = json!({"to": "disk", "cron": CRON, "keep": self.keep, "how": "live"});
         let file = json!({
             "name": "shop",
             "services": {"db": {
@@ -151,7 +153,7 @@ impl Pipeline {
                 "volumes": ["data:/data"],
                 "deploy": {"update_config": {"monitor": "1ms"}},
             }},
-            "volumes": {"data": {"x-backup": {"to": "disk", "cron": CRON, "keep": self.keep, "how": "live"}}},
+            "volumes": {"data": {"x-backup": backup}},
         });
         fs::write(self.path("compose.yaml"), file.to_string())?;
         self.sh("ci compose up -d --pull never")?;
@@ -308,7 +310,8 @@ impl Pipeline {
             "cd {}; export SWARMCTL_TOKEN_FILE=token DOCKER_CONFIG=$PWD/docker
             ci() {{ {new} --host https://127.0.0.1 \"$@\"; }}
             old_ci() {{ {old} --host https://127.0.0.1 \"$@\"; }}
-            ci_docker() {{ DOCKER_CERT_PATH=keys/tls/docker docker --tlsverify -H tcp://127.0.0.1:2376 \"$@\"; }}
+            export DOCKER_CERT_PATH=keys/tls/docker
+            ci_docker() {{ docker --tlsverify -H tcp://127.0.0.1:2376 \"$@\"; }}
             {script}",
             self.cluster.dir().display()
         );

@@ -181,7 +181,7 @@ async fn delete_copy(
     args: &RmArgs,
 ) -> Result<Option<String>> {
     let node = &location.hostname;
-    // A volume that can be undeleted is no host path.
+    // A host path cannot be undeleted.
     let path = if location.node_is_up && !location.can_undo_removal {
         host_paths::path_on(client, &location.node_id, name).await
     } else {
@@ -199,7 +199,7 @@ async fn delete_copy(
             }
             Err(CliError::Failed(format!("cannot {attempt} on node {node}: {why}")))
         }
-        // A deployer's `--now` is refused, and that is no reason to forget the volume.
+        // A deployer's `--now` is refused, and must not make the leader forget the volume.
         Err(error @ CliError::Call { code: Code::PermissionDenied, .. }) => Err(error),
         Err(_) if args.force => {
             Ok(Some(format!("warning: the data of volume {name} was not deleted on node {node}")))

@@ -312,3 +312,42 @@ fn a_client_that_does_not_know_the_chosen_host_name_keeps_it() {
     bare.task.container_mut().unwrap().hostname = "main".to_owned();
     assert_eq!(admitted(&current, bare.clone(), Author::FullClient).task, bare.task);
 }
+
+#[test]
+fn a_retention_counts_as_shortened_unless_the_floor_of_the_target_makes_up_for_it() {
+    let target = types::Target {
+        id: types::TargetId::MIN,
+        meta: types::Meta::default(),
+        annotations: Annotations::named("offsite"),
+        location: "/backups".to_owned(),
+        credentials: BTreeMap::new(),
+        password: types::SecretBytes::default(),
+        cron: "@daily".to_owned(),
+        check_cron: String::new(),
+        time_zone: String::new(),
+        retention: "daily=7".parse().unwrap(),
+        floor: Some("daily=3".parse().unwrap()),
+        has_cluster_state: false,
+        is_confirmed: true,
+        is_read_only: false,
+    };
+    let mut cluster = test_cluster::cluster_object(ClusterId::MIN);
+    cluster.feature_level = types::level::NEWEST;
+    let state = test_state::state_with(Timestamp::ZERO, [cluster.into(), target.into()]);
+
+    let keeping = |keep: &str| match keep {
+        "" => db(volume("data", &[(BACKUP_LABEL, "offsite")])),
+        _ => db(volume("data", &[(BACKUP_LABEL, "offsite"), (types::backup::label::KEEP, keep)])),
+    };
+    let answer = |from: &str, to: &str| {
+        let (old, new) = (keeping(from), keeping(to));
+        let change = ServiceChange { name: "db", old: Some(&old), wanted: None, new: Some(&new) };
+        sentences(&review(&state, &state, &[change])).join("\n")
+    };
+
+    assert!(answer("last=100", "last=1").contains("up to 99 of them"));
+    assert!(answer("", "last=1").contains("last=1,daily=3 instead of daily=7, so up to 4"));
+    for (from, to) in [("daily=3", "daily=1"), ("last=1", "hourly=2"), ("daily=5", "")] {
+        assert_eq!(answer(from, to), "", "{from} to {to}");
+    }
+}

@@ -15,7 +15,7 @@ mod undelete;
 
 use std::fmt;
 
-use cluster_state::{Action, State};
+use cluster_state::{Action, Key, State};
 use types::id::StackId;
 use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::removal::{REMOVED_MAX, Removal, SpareState};
@@ -174,14 +174,29 @@ pub fn start(
         operation.phase = Phase::Stopping;
     }
 
-    // A backup would find the directory empty, and might store that.
-    let backups = view.operations().iter().filter(|other| {
-        other.is_active()
-            && (other.volume.as_str(), other.node) == (copy.volume, copy.node)
-            && matches!(other.work, OperationKind::Backup { .. })
-    });
-    let ended = backups.map(|backup| fail(backup, "the volume is being removed".to_owned()));
-    Ok(ended.chain([Action::Create(operation.into())]).collect())
+    let mut actions = end_backups(view, copy.volume, copy.node);
+    actions.push(Action::Create(operation.into()));
+    Ok(actions)
+}
+
+/// Ends the backups that read a copy whose directory is about to be exchanged, because they could
+/// store a mix of both. A scheduled one leaves no failure, so it starts again when it can.
+pub fn end_backups(view: &State, volume: &str, node: NodeId) -> Vec<Action> {
+    let operations = view.operations().iter().filter(|operation| operation.is_active());
+    let on_copy =
+        operations.filter(|operation| operation.volume == volume && operation.node == node);
+
+    on_copy
+        .filter_map(|operation| match operation.work {
+            OperationKind::Backup { retention: Some(_), .. } => {
+                Some(Action::Remove(Key::Operation(operation.id)))
+            }
+            OperationKind::Backup { retention: None, .. } => {
+                Some(fail(operation, "the volume was removed or replaced".to_owned()))
+            }
+            _ => None,
+        })
+        .collect()
 }
 
 fn operation(id: OperationId, copy: VolumeCopy<'_>, removal: Removal) -> Operation {

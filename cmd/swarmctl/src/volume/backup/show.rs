@@ -143,6 +143,7 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
     let drills = super::drill::list(client).await?;
     let row = |health: &BackupHealth| {
         let drill = drills.iter().find(|drill| drill.volumes.contains(&health.volume));
+        let held_until = Some(health.held_until_ns).filter(|nanos| *nanos > 0);
         json!({
             "ID": subject(&health.volume, health.slot),
             "Volume": subject(&health.volume, health.slot),
@@ -150,7 +151,7 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
             "Schedule": health.cron,
             "Keep": health.retention,
             "KeepAtLeast": health.floor,
-            "HeldUntil": if health.held_until_ns == 0 { String::new() } else { time(health.held_until_ns) },
+            "HeldUntil": held_until.map(time).unwrap_or_default(),
             "LastBackup": age(health.last_success_ns),
             "LastCheck": age(health.last_check_ns),
             "LastVerified": age(health.last_verified_ns),

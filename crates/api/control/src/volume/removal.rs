@@ -233,7 +233,11 @@ pub fn undelete(
     .map_err(refused)?;
 
     let operation_ids = operations.iter().map(|operation| operation.id.to_string()).collect();
-    draft.add(Step::together(operations.into_iter().map(|one| Action::Create(one.into()))))?;
+    for operation in operations {
+        let mut actions = removal::end_backups(&state, &operation.volume, operation.node);
+        actions.push(Action::Create(operation.into()));
+        draft.add(Step::together(actions))?;
+    }
     Ok(pb::UndeleteVolumesResponse { operation_ids })
 }
 

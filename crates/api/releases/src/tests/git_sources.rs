@@ -180,6 +180,43 @@ fn a_loss_needs_the_acceptance_of_that_commit() {
 }
 
 #[test]
+fn a_commit_that_keeps_fewer_backups_is_held_and_its_acceptance_holds_the_earlier_ones() {
+    use types::backup::label::{KEEP, TARGET};
+
+    let mut shop = Shop::with_source();
+    let name = "disk".to_owned();
+    let target =
+        pb::AddTargetRequest { name: name.clone(), location: "/b".into(), ..<_>::default() };
+    let confirm = pb::UpdateTargetRequest { name, confirm: true, settings: None };
+    let added = shop.edit(&ADMIN, |draft, entropy| {
+        control::volume::backup::add_target(draft, &target, entropy)?;
+        control::volume::backup::update_target(draft, &confirm)
+    });
+    added.unwrap();
+
+    let keeping = |keep: &str| {
+        let mut db = with_volume(spec("db", "db:1"), "data");
+        let options = db.task.container_mut().unwrap().mounts[0].volume.get_or_insert_default();
+        options.labels = [(TARGET.into(), "disk".into()), (KEEP.into(), keep.into())].into();
+        [db]
+    };
+    let last_change =
+        |shop: &Shop| volume_operations::SettingsChange::of(&shop.0.state, "shop_data");
+    shop.deploy_commit('a', &keeping("last=100"));
+    let first = last_change(&shop);
+
+    let run = shop.begin_job(&main_at('b'));
+    let refusal = shop.start_from_git(&run, &keeping("last=1")).unwrap_err().to_string();
+    assert!(refusal.starts_with(HELD_REFUSAL) && refusal.contains("up to 99"), "{refusal}");
+    shop.end_job(&run, Outcome::Held(Hold::Losses, refusal));
+    assert_eq!(last_change(&shop), first);
+
+    shop.request_sync(&deployer(), "bbbbbbb").unwrap();
+    shop.deploy_commit('b', &keeping("last=1"));
+    assert_ne!(last_change(&shop), first);
+}
+
+#[test]
 fn a_deploy_by_hand_stops_a_job_that_is_under_way() {
     let mut shop = Shop::with_source();
     let run = shop.begin_job(&main_at('a'));

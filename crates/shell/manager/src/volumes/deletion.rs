@@ -65,7 +65,10 @@ pub(crate) async fn answer(
     Ok(reader)
 }
 
-async fn await_result(store: &ReplicatedStore, id: OperationId) -> Result<Vec<Output>, Status> {
+async fn await_result(
+    store: &Arc<ReplicatedStore>,
+    id: OperationId,
+) -> Result<Vec<Output>, Status> {
     let is_news = |change: &Change| matches!(change, Change::Operation(_) | Change::Node(_));
     let (first, mut cursor) = store.subscribe();
     let mut next = Some(first);

@@ -56,7 +56,7 @@ fn timestamp(time: SystemTime) -> Timestamp {
 
 /// Stores the record of the data that a job puts aside.
 pub(super) async fn write(data: &Path, job: &Job) -> Result<()> {
-    let removal = job.operation.record_of_spare().ok_or_else(|| Error::new("it is no removal"))?;
+    let removal = job.operation.record_of_spare().ok_or_else(|| Error::new("it keeps no data"))?;
     let now = Clocks::now();
     let record = SpareRecord {
         cluster_id: job.order.cluster_id.clone(),
@@ -90,7 +90,7 @@ pub(super) fn removed_at(data: &Path) -> Timestamp {
     read(data).map(|record| Timestamp(record.time_ns)).or_else(modified).unwrap_or_default()
 }
 
-/// Whether the whole period has passed for the node. Within one boot, no change of the clock counts.
+/// Whether the whole period has passed for the node. Within one boot, the uptime decides.
 pub(super) fn has_expired(data: &Path, now: &Clocks) -> bool {
     let Some(record) = read(data) else {
         return now.time.since(removed_at(data)) >= PERIOD_DEFAULT;

@@ -218,7 +218,7 @@ async fn a_spare_expires_only_if_the_leader_and_the_nodes_own_record_agree() {
     assert_eq!(cause(Some(SpareState::Expired), &rebooted_later), Some(Cause::Ended));
     assert_eq!(cause(Some(SpareState::Discarded), &now), Some(Cause::Ended));
 
-    // A damaged record is no reason to delete the data.
+    // A damaged record does not shorten the period.
     fs::write(data.with_file_name("swarmd-removed"), "damaged").unwrap();
     assert_eq!(cause(Some(SpareState::Expired), &Clocks::now()), None);
 }
