@@ -19,6 +19,7 @@ use cluster_state::{Action, Key, State};
 use types::id::StackId;
 use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::removal::{REMOVED_MAX, Removal, SpareState};
+use types::replication::MemberStage;
 use types::{Capability, Claim, Meta, NodeId, Operation, OperationId, Refusal, TaskState};
 
 pub(crate) use self::spares::review;
@@ -122,9 +123,7 @@ pub fn no_undo(view: &State, copy: VolumeCopy<'_>) -> Option<NoUndo> {
         return Some(NoUndo::PerNode);
     }
 
-    let is_replica =
-        view.replication_group_of(volume).is_some_and(|group| group.spec.involves(node));
-    if is_replica && crate::replicated::check_access(view, volume, node).is_err() {
+    if has_unreachable_replica(view, copy) {
         return Some(NoUndo::Unserved);
     }
 
@@ -139,6 +138,23 @@ fn is_per_node(view: &State, copy: VolumeCopy<'_>) -> bool {
         && claims.all(|claim| !claim.pinned)
         && types::image_volume::parse(copy.volume).is_none()
         && !has_backups(view, copy.volume)
+}
+
+/// Whether a replicated volume has no data that its primary could save. A change of the group, such
+/// as the removal of another volume, does not count: the node checks that the data is mounted.
+fn has_unreachable_replica(view: &State, copy: VolumeCopy<'_>) -> bool {
+    let group = view.replication_group_of(copy.volume);
+    group.filter(|group| group.spec.involves(copy.node)).is_some_and(|group| {
+        let stage = group.spec.volumes.get(copy.volume).map(|member| member.stage);
+        stage != Some(MemberStage::Active)
+            || group.epoch != view.epoch()
+            || view.is_node_lost(copy.node)
+    })
+}
+
+/// Whether a node has reported that it serves a replicated volume.
+pub fn is_served(view: &State, volume: &str, node: NodeId) -> bool {
+    crate::replicated::check_access(view, volume, node).is_ok()
 }
 
 fn has_backups(view: &State, volume: &str) -> bool {

@@ -144,8 +144,12 @@ pub fn release(
 
     let is_whole = request.node_id.is_empty() && !request.now && !request.dry_run;
     let primary = state.replication_group_of(name).map(|group| group.spec.primary);
-    let Some(primary) = primary.filter(|node| is_whole && no_undo(&state, name, *node).is_none())
-    else {
+    // Users remove a volume by force when both of its copies are broken.
+    let can_save = |node: &NodeId| {
+        no_undo(&state, name, *node).is_none()
+            && (!request.force || removal::is_served(&state, name, *node))
+    };
+    let Some(primary) = primary.filter(|node| is_whole && can_save(node)) else {
         super::release(draft, request)?;
         return Ok(pb::ReleaseVolumeResponse::default());
     };

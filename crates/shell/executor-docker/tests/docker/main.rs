@@ -574,6 +574,7 @@ async fn drivers_of_enabled_plugins_are_offered() {
             "Feature volume-seed",
             "Feature volume-content",
             "Feature local-snapshots",
+            "Feature undelete",
             "Image cluster-store",
             "Feature host-path",
             "Runtime one-off"

@@ -3,6 +3,7 @@
 
 mod image_volumes;
 mod lost_pairs;
+mod removals;
 
 use types::naming::STACK_LABEL;
 use types::replication::{GroupPhase, MemberStage, NodeReport, REPLICATED_WITH_LABEL};
