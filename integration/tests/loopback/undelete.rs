@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use integration::{Cluster, Output, program_or_skip};
+use integration::{Cluster, Output, Role, program_or_skip};
 use tokio::net::TcpSocket;
 
 use crate::advice::advice;
@@ -31,9 +31,12 @@ struct Shop {
 }
 
 impl Shop {
-    fn new(workers: usize, constraint: &str) -> Result<Self> {
+    fn new(nodes: usize, constraint: &str) -> Result<Self> {
         let mut cluster = Cluster::loopback("sim")?;
-        cluster.form_with(1, workers, &["--sim-volumes"])?;
+        cluster.form_with(1, 0, &["--sim-volumes"])?;
+        for _ in 1..nodes {
+            cluster.join(0, Role::Worker, &["--sim-volumes"])?;
+        }
         let reserved = reserve_port()?;
         let address = reserved.local_addr()?;
 
@@ -97,7 +100,7 @@ impl Shop {
 
 #[test]
 fn a_deployers_down_can_be_undone_and_nothing_that_they_try_destroys_the_data() -> Result<()> {
-    let mut shop = Shop::new(0, ANYWHERE)?;
+    let mut shop = Shop::new(1, ANYWHERE)?;
     shop.write(0, "orders")?;
 
     // On a terminal, nothing is asked.
@@ -139,7 +142,7 @@ fn a_deployers_down_can_be_undone_and_nothing_that_they_try_destroys_the_data() 
 #[test]
 #[ignore = "soak: waits for a period to end"]
 fn a_name_that_was_removed_twice_needs_an_id_and_an_admin_decides_when_data_goes() -> Result<()> {
-    let mut shop = Shop::new(0, ANYWHERE)?;
+    let mut shop = Shop::new(1, ANYWHERE)?;
     shop.write(0, "first")?;
     shop.ok("ci compose down -v")?;
     let first = shop.ok("ci volume ls --removed -q --filter name=shop_data")?;
@@ -168,7 +171,7 @@ fn a_name_that_was_removed_twice_needs_an_id_and_an_admin_decides_when_data_goes
 #[test]
 #[ignore = "soak: deploys a project three times on two nodes"]
 fn volumes_of_one_task_return_together_from_another_node() -> Result<()> {
-    let shop = Shop::new(1, "node.hostname==n1")?;
+    let shop = Shop::new(2, "node.hostname==n1")?;
     shop.write(0, "orders")?;
     shop.ok("ci compose down -v")?;
     shop.up("node.hostname==n2")?;
@@ -200,7 +203,7 @@ fn the_removal_of_a_volume_with_backups_is_a_warning_that_outlives_the_cluster_s
     if program_or_skip("restic")?.is_none() {
         return Ok(());
     }
-    let mut shop = Shop::new(0, ANYWHERE)?;
+    let mut shop = Shop::new(1, ANYWHERE)?;
     shop.write(0, "orders")?;
     shop.ok("mkdir target; root backup target add disk $PWD/target --cluster-state=false
         ci volume backup shop_data; root cluster backup before.state; ci compose down -v")?;
@@ -210,7 +213,7 @@ fn the_removal_of_a_volume_with_backups_is_a_warning_that_outlives_the_cluster_s
     shop.cluster.stop(0)?;
     shop.cluster.start(0, &["restore", "--force", &state])?;
     shop.cluster.ready(0)?;
-    let kinds = "root alert ls --format '{{.Kind}}' | grep removed || true";
+    let kinds = "root alert ls --format '{{.Kind}}' | grep -e removed -e undo || true";
     shop.eventually_prints(kinds, "volume-removed")?;
 
     let alerts = shop.ok("root alert ls --format '{{.Message}} {{.Hint}}'")?;
@@ -223,5 +226,5 @@ fn the_removal_of_a_volume_with_backups_is_a_warning_that_outlives_the_cluster_s
 
     // Somebody deletes a spare on the node.
     shop.ok(&format!("rm -r {}/shop_files.removed-*", shop.volumes(0).display()))?;
-    shop.eventually_prints(kinds, "removed-volume-lost")
+    shop.eventually_prints(kinds, "volume-undo-lost")
 }

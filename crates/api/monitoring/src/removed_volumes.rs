@@ -50,5 +50,5 @@ fn lost_problem(state: &State, record: &Operation) -> Problem {
         state.node_name(record.node),
         record.outcome.message
     );
-    problem("removed-volume-lost", false, ("volume", &record.volume), &text)
+    problem("volume-undo-lost", false, ("volume", &record.volume), &text)
 }

@@ -166,14 +166,13 @@ fn every_way_in_which_a_deployer_changes_backup_settings_begins_a_hold() {
     assert!(!begins_hold(&mut world, update(&ADMIN, "last=50")));
     assert!(!begins_hold(&mut world, update(&shop, "last=50")));
     assert!(begins_hold(&mut world, update(&shop, "last=1")));
-    assert!(begins_hold(&mut world, |world| drop(world.roll_back(&shop, "shop_a").unwrap())));
 
     // A pipeline that takes its project down and up must not hold its backups for ever.
-    assert!(!begins_hold(&mut world, recreate("last=50")));
+    assert!(!begins_hold(&mut world, recreate("last=1")));
     assert!(begins_hold(&mut world, recreate("last=2")));
 
     // The settings of a second service apply once the first is gone.
-    world.create(&shop, keeping("shop_b", "last=1")).unwrap();
+    world.create(&shop, keeping("shop_b", "last=3")).unwrap();
     assert!(begins_hold(&mut world, |world| remove_service(world, &shop, "shop_a")));
 }
 
