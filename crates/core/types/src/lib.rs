@@ -109,6 +109,6 @@ pub use task_state::{Actor, TaskState};
 pub use time::Timestamp;
 pub use timers::Timers;
 pub use volumes::{
-    backup, claim, generation, host_path, image_volume, local_snapshot, operation, removal,
-    replication, seed, snapshot_choice, writer,
+    backup, claim, data_history, generation, host_path, image_volume, local_snapshot, operation,
+    removal, replication, seed, snapshot_choice, writer,
 };

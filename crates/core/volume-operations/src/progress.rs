@@ -2,12 +2,12 @@
 
 use cluster_state::{Action, State};
 use types::claim::AbandonedCopy;
-use types::operation::{OperationKind, OperationOutcome, Phase};
+use types::operation::{OperationOutcome, Phase};
 use types::{Claim, ClaimId, Entropy, NodeId, Operation, Refusal};
 
 use crate::generations::after_restore;
-use crate::restored_images;
 use crate::snapshots::{self, Part};
+use crate::{architectures, data_history, restored_images, setbacks};
 
 /// The action that ends an operation with a failure.
 pub(crate) fn fail(operation: &Operation, message: String) -> Action {
@@ -49,24 +49,29 @@ pub fn report(
     }
 
     let mut next = Operation { phase, outcome, ..operation.clone() };
-    if phase == Phase::Done
-        && let Some(warning) = restored_images::warning(view, &next)
-    {
-        next.outcome.message = warning;
-    }
-
-    let mut actions = if phase == Phase::Done { commit(view, &next, entropy) } else { Vec::new() };
+    let mut actions = match phase {
+        Phase::Done if next.work.is_removal_or_undelete() => match next.as_undelete() {
+            Some(work) => crate::removal::commit_undelete(view, &next, work, entropy),
+            None => Vec::new(),
+        },
+        Phase::Done if replaces_data => {
+            add_restore_warnings(view, &mut next);
+            vec![claim_restored(view, &next, entropy)]
+        }
+        Phase::Done => setbacks::after_operation(view, &next).into_iter().collect(),
+        _ => Vec::new(),
+    };
     actions.push(Action::Update(next.into()));
     actions
 }
 
-/// Returns what else changes when an operation succeeds.
-fn commit(view: &State, done: &Operation, entropy: &mut dyn Entropy) -> Vec<Action> {
-    match &done.work {
-        OperationKind::Removal(_) => Vec::new(),
-        OperationKind::Undelete(work) => crate::removal::commit_undelete(view, done, work, entropy),
-        work if work.replaces_data() => vec![claim_restored(view, done, entropy)],
-        _ => Vec::new(),
+fn add_restore_warnings(view: &State, restore: &mut Operation) {
+    let of_images = restored_images::warning(view, restore);
+    let of_architecture = architectures::warning_after_restore(view, restore);
+
+    let warnings: Vec<_> = of_images.into_iter().chain(of_architecture).collect();
+    if !warnings.is_empty() {
+        restore.outcome.message = warnings.join("\nwarning: ");
     }
 }
 
@@ -75,11 +80,13 @@ fn claim_restored(view: &State, operation: &Operation, entropy: &mut dyn Entropy
     let Operation { ref volume, slot, node, .. } = *operation;
     match view.claim(volume, slot) {
         Some(known) => {
+            let generation = after_restore(view, known, &operation.outcome);
             let moved = Claim {
                 node,
                 created: true,
                 left_on: Vec::new(),
-                generation: after_restore(view, known, &operation.outcome),
+                history: data_history::after_restore(view, &known.history, operation, &generation),
+                generation,
                 writers: restored_images::record(view, operation),
                 abandoned: abandoned_copies(view, known, operation),
                 ..Claim::clone(known)
@@ -94,6 +101,8 @@ fn claim_restored(view: &State, operation: &Operation, entropy: &mut dyn Entropy
                 ..Claim::new(ClaimId::random(entropy), volume, slot, node)
             };
             new.generation = after_restore(view, &new, &operation.outcome);
+            new.history =
+                data_history::after_restore(view, &new.history, operation, &new.generation);
             Action::Create(new.into())
         }
     }

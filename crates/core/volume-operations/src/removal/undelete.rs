@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use cluster_state::{Action, Key, State};
+use types::data_history::DataHistory;
 use types::generation::Generation;
 use types::id::StackId;
 use types::operation::{OperationKind, OperationOutcome, Phase};
@@ -205,8 +206,14 @@ pub(crate) fn commit_undelete(
         // Claims that name the node now stand for data whose origin is unknown.
         for claim in view.claims_of(&done.volume).filter(|claim| claim.node == done.node) {
             let generation = next_generation(view, claim, Data::Restored);
-            let next =
-                Claim { generation, created: true, writers: Vec::new(), ..Claim::clone(claim) };
+            let history = DataHistory { chosen_at: view.time(), ..DataHistory::default() };
+            let next = Claim {
+                generation,
+                history,
+                created: true,
+                writers: Vec::new(),
+                ..Claim::clone(claim)
+            };
             actions.push(Action::Update(next.into()));
         }
     }
@@ -232,6 +239,9 @@ fn claim_again(
         created: true,
         left_on: Vec::new(),
         abandoned: Vec::new(),
+        // Like a restore, this is a user's choice, and makes a backup due. A doubt about the data
+        // comes back with it.
+        history: DataHistory { chosen_at: view.time(), restored: None, ..former.history.clone() },
         ..former.clone()
     };
     let current = view.claim(&done.volume, former.slot);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use types::backup::{Method, Retention, Snapshot};
+use types::backup::{Method, Retention};
 use types::id::ReleaseId;
 use types::local_snapshot::{LocalSnapshot, SnapshotRestore};
 use types::operation::{Integrity, Move, OperationKind, OperationOutcome, Phase, Restore, Verify};
@@ -12,6 +12,7 @@ use types::removal::Undelete;
 use types::writer::ServiceImage;
 use types::{Annotations, NodeId, Operation, OperationId, SecretBytes, Target, TargetId};
 
+use super::data_history;
 use super::removal::{read_removal, removal};
 use crate::record::field::{
     RecordError, Result, id, id_bytes, meta, optional_id, optional_id_bytes, read_meta,
@@ -331,21 +332,11 @@ impl From<RepositoryIntegrity> for Integrity {
 
 impl From<&OperationOutcome> for v1::OperationOutcome {
     fn from(outcome: &OperationOutcome) -> Self {
-        let snapshot = |snapshot: &Snapshot| v1::BackupSnapshot {
-            id: snapshot.id.clone(),
-            time_ns: snapshot.time.0,
-            bytes: snapshot.bytes,
-            host: snapshot.host.clone(),
-            dump: snapshot.is_dump,
-            scheduled: snapshot.is_scheduled,
-            origin: snapshot.origin.clone(),
-            inner_volumes: snapshot.inner_volumes.clone(),
-            images: snapshot.images.iter().cloned().map(Into::into).collect(),
-        };
         Self {
             integrity: RepositoryIntegrity::from(outcome.integrity).into(),
             message: outcome.message.clone(),
-            snapshots: outcome.snapshots.iter().map(snapshot).collect(),
+            snapshots: outcome.snapshots.iter().map(Into::into).collect(),
+            history: data_history::report(&outcome.history),
             previous_volume: outcome.previous.clone(),
             in_use: outcome.is_in_use,
             repositories: outcome.repositories.clone(),
@@ -358,21 +349,11 @@ impl From<&OperationOutcome> for v1::OperationOutcome {
 
 impl From<v1::OperationOutcome> for OperationOutcome {
     fn from(outcome: v1::OperationOutcome) -> Self {
-        let snapshot = |snapshot: v1::BackupSnapshot| Snapshot {
-            id: snapshot.id,
-            time: types::Timestamp(snapshot.time_ns),
-            bytes: snapshot.bytes,
-            host: snapshot.host,
-            is_dump: snapshot.dump,
-            is_scheduled: snapshot.scheduled,
-            origin: snapshot.origin,
-            inner_volumes: snapshot.inner_volumes,
-            images: snapshot.images.into_iter().map(Into::into).collect(),
-        };
         Self {
             integrity: outcome.integrity().into(),
             message: outcome.message,
-            snapshots: outcome.snapshots.into_iter().map(snapshot).collect(),
+            snapshots: outcome.snapshots.into_iter().map(Into::into).collect(),
+            history: data_history::read_report(outcome.history.unwrap_or_default()),
             previous: outcome.previous_volume,
             is_in_use: outcome.in_use,
             repositories: outcome.repositories,
