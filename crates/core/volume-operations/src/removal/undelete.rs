@@ -11,7 +11,7 @@ use types::generation::Generation;
 use types::id::StackId;
 use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::removal::{LIST_HINT, Removal, Undelete};
-use types::{Claim, Entropy, Meta, Operation, OperationId, Refusal};
+use types::{Claim, ClaimId, Entropy, Meta, Operation, OperationId, Refusal};
 use volume_claims::{Data, next_generation};
 
 use super::{VolumeCopy, no_undo, slot_of};
@@ -217,21 +217,23 @@ pub(crate) fn commit_undelete(
             actions.push(Action::Update(next.into()));
         }
     }
-    actions.extend(removal.claims.iter().map(|former| claim_again(view, done, former, entropy)));
+    for former in &removal.claims {
+        actions.extend(claim_again(view, done, former, entropy));
+    }
 
     let left = remove_left_copies(view, done, &removal.claims, &work.displaced, entropy);
     actions.extend(left);
     actions
 }
 
-/// Returns the action that gives a claim the data, the origin and the record of a former one. Its
-/// generation supersedes every copy since.
+/// Returns the actions that put a former claim in place of the current one, so that the backups of
+/// its data count again and those of the newer data do not. Its generation supersedes every copy.
 fn claim_again(
     view: &State,
     done: &Operation,
     former: &Claim,
     entropy: &mut dyn Entropy,
-) -> Action {
+) -> Vec<Action> {
     let mut claim = Claim {
         volume: done.volume.clone(),
         meta: Meta::default(),
@@ -251,16 +253,14 @@ fn claim_again(
     claim.generation =
         Generation { origin: former.origin(), ..next_generation(view, &claim, Data::Same) };
 
-    if let Some(current) = current {
-        let pinned = claim.pinned || current.pinned;
-        return Action::Update(
-            Claim { id: current.id, meta: current.meta, pinned, ..claim }.into(),
-        );
+    claim.pinned |= current.is_some_and(|current| current.pinned);
+
+    // A node may have reported a record with the ID of an unrelated claim.
+    if view.claims().contains(claim.id) && current.is_none_or(|current| current.id != claim.id) {
+        claim.id = ClaimId::random(entropy);
     }
-    if view.claims().contains(claim.id) {
-        claim.id = types::ClaimId::random(entropy);
-    }
-    Action::Create(claim.into())
+    let ended = current.map(|current| Action::Remove(Key::Claim(current.id)));
+    ended.into_iter().chain([Action::Create(claim.into())]).collect()
 }
 
 /// Starts the removals of the newer copies on other nodes, which lose their claims.

@@ -98,6 +98,7 @@ impl Machine {
             seat: Mutex::default(),
             phase: watch::channel(Phase::Swapping).1,
             writers: watch::channel(Vec::new()).1,
+            has_setback: watch::channel(false).1,
             cancel: CancellationToken::new(),
         }
     }
