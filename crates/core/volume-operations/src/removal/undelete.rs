@@ -255,8 +255,13 @@ fn claim_again(
 
     claim.pinned |= current.is_some_and(|current| current.pinned);
 
+    // The client that removed the volume may never have released its claim.
+    if let Some(same) = current.filter(|current| current.id == claim.id) {
+        return vec![Action::Update(Claim { meta: same.meta, ..claim }.into())];
+    }
+
     // A node may have reported a record with the ID of an unrelated claim.
-    if view.claims().contains(claim.id) && current.is_none_or(|current| current.id != claim.id) {
+    if view.claims().contains(claim.id) {
         claim.id = ClaimId::random(entropy);
     }
     let ended = current.map(|current| Action::Remove(Key::Claim(current.id)));
