@@ -17,6 +17,7 @@ use crate::login::{Login, split_address};
 use crate::plan::{Goal, Step};
 use crate::ports::{self, Seed};
 use crate::provider::inventory;
+use crate::restore::{Restore, RestoreArgs};
 use crate::session::Session;
 use crate::source::SourceArgs;
 use crate::{address, cluster, failed};
@@ -39,6 +40,8 @@ pub struct InitArgs {
     /// SSH login of the machine: root, or a user who can run sudo without a password
     #[arg(value_name = "USER@HOST")]
     pub(crate) login: Login,
+    #[command(flatten)]
+    pub(crate) restore: RestoreArgs,
 }
 
 /// Flags of `machine add`.
@@ -109,10 +112,15 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
     let name = proposed_name
         .map_err(|why| failed(format!("invalid context name: {why}"), "use --name"))?;
     context::check_free(&Config::load()?, &name, &args.login.url())?;
+    let restore = args.restore.load()?;
 
     let mut machine = Machine::inspect(&args.login).await?;
-    let steps = machine.plan(&source, Goal::Init)?;
-    if args.encrypt_traffic {
+    let goal = match &restore {
+        Some(restore) => Goal::Restore { cluster: &restore.kit.cluster },
+        None => Goal::Init,
+    };
+    let steps = machine.plan(&source, goal)?;
+    if args.encrypt_traffic && restore.is_none() {
         check_wireguard(&machine)?;
     }
     if args.common.dry_run {
@@ -126,23 +134,7 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
     if let Some(id) = &machine.facts.cluster {
         machine.report(format_args!("is already in cluster {id}"));
     }
-    let engine_labels = args.common.engine_labels.join(",");
-    for step in &steps {
-        let advertise_addr = match (step, &args.common.advertise_addr) {
-            (Step::Init, Some(given)) => given.clone(),
-            (Step::Init, None) => choose_address(&mut machine, args.encrypt_traffic).await?,
-            _ => String::new(),
-        };
-        let values = Values {
-            advertise_addr: &advertise_addr,
-            engine_labels: &engine_labels,
-            encrypts_traffic: args.encrypt_traffic,
-            ..Values::default()
-        };
-        machine.apply(step, &values).await?;
-    }
-
-    let id = machine.wait(&Values::default()).await?.node;
+    let id = set_up_first_manager(&mut machine, &steps, args, restore.as_ref()).await?;
     let access = access(&machine);
     let client = Client::connect_remote(access.login.remote(access.sudo)?).await?;
     finish(&client, &machine, &id, &args.common).await?;
@@ -152,13 +144,49 @@ pub(crate) async fn init(selection: &Selection, args: &InitArgs) -> Result<()> {
         context::add(config, &name, access.context())
     })?;
     if selection.name(&Config::load()?) == name {
-        out::print(&format!("The current context is now {name}."))
+        out::print(&format!("The current context is now {name}."))?;
     } else {
         out::print(&format!(
             "Saved context {name}, but a local daemon or an environment variable takes precedence. \
              To reach this cluster, add --context {name}."
-        ))
+        ))?;
     }
+
+    if restore.is_some() {
+        out::note("hint: add more machines if the data needs them");
+        out::note("hint: `swarmctl cluster recover` then restores the volumes");
+    }
+    Ok(())
+}
+
+/// Carries out the steps of `machine init`, and returns the ID of the node once it is ready.
+async fn set_up_first_manager(
+    machine: &mut Machine,
+    steps: &[Step<'_>],
+    args: &InitArgs,
+    restore: Option<&Restore<'_>>,
+) -> Result<String> {
+    let engine_labels = args.common.engine_labels.join(",");
+    let unlock_key = restore.map(Restore::unlock_key).unwrap_or_default();
+    let values = Values {
+        engine_labels: &engine_labels,
+        unlock_key: &unlock_key,
+        encrypts_traffic: args.encrypt_traffic,
+        restore,
+        ..Values::default()
+    };
+
+    for step in steps {
+        let advertise_addr = match (step, &args.common.advertise_addr) {
+            (Step::Init | Step::Restore, Some(given)) => given.clone(),
+            (Step::Init | Step::Restore, None) => {
+                choose_address(machine, args.encrypt_traffic).await?
+            }
+            _ => String::new(),
+        };
+        machine.apply(step, &Values { advertise_addr: &advertise_addr, ..values }).await?;
+    }
+    Ok(machine.wait(&values).await?.node)
 }
 
 /// Fails if a new machine lacks WireGuard and has no `apt-get` to install it.
@@ -298,23 +326,13 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     let values = Values {
         engine_labels: &engine_labels,
         advertise_addr: args.common.advertise_addr.as_deref().unwrap_or_default(),
-        manager_addr: &seed.addr,
         token: if is_manager { &tokens.manager } else { &tokens.worker },
         is_witness: args.witness,
         ..Values::default()
     };
 
     for (machine, steps) in machines.iter().zip(&plans) {
-        for step in steps {
-            machine.apply(step, &values).await?;
-            if *step == Step::CheckPorts && args.witness {
-                Box::pin(ports::check_witness(machine, &seed)).await?;
-            } else if *step == Step::CheckPorts {
-                Box::pin(ports::check(machine, &seed, args.manager)).await?;
-            }
-        }
-
-        let id = machine.wait(&values).await?.node;
+        let id = Box::pin(join(machine, steps, &seed, &values, is_manager)).await?;
         let node = finish(&client, machine, &id, &args.common).await?;
         if args.manager && node.role() != NodeRole::Manager {
             let name = node.name();
@@ -326,6 +344,33 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
         warn_if_two_managers(&client).await;
     }
     Ok(())
+}
+
+/// Takes the steps that join a machine, and returns the ID of its node.
+async fn join(
+    machine: &Machine,
+    steps: &[Step<'_>],
+    seed: &Seed,
+    values: &Values<'_>,
+    is_manager: bool,
+) -> Result<String> {
+    // Managers need each other's advertised addresses.
+    let manager_addr = if !is_manager && steps.contains(&Step::CheckPorts) {
+        ports::join_addr(machine, seed).await?
+    } else {
+        seed.addr.clone()
+    };
+    let values = Values { manager_addr: &manager_addr, ..*values };
+
+    for step in steps {
+        machine.apply(step, &values).await?;
+        if *step == Step::CheckPorts && values.is_witness {
+            Box::pin(ports::check_witness(machine, seed, &values)).await?;
+        } else if *step == Step::CheckPorts {
+            Box::pin(ports::check(machine, seed, &values, is_manager)).await?;
+        }
+    }
+    Ok(machine.wait(&values).await?.node)
 }
 
 async fn inspect_all(args: &AddArgs) -> Result<Vec<Machine>> {
@@ -357,12 +402,14 @@ async fn describe_seed(
         return Err(failed("the manager is not ready", "try again shortly"));
     };
 
-    let session = match endpoint {
-        Endpoint::Local(_) => Some(Session::local()),
-        Endpoint::Remote(remote) => match remote.url().parse() {
-            Ok(login) => Some(Session::open(&login).await?),
-            Err(_) => None,
-        },
+    let login: Option<Login> = match endpoint {
+        Endpoint::Local(_) => None,
+        Endpoint::Remote(remote) => remote.url().parse().ok(),
+    };
+    let session = match (endpoint, &login) {
+        (Endpoint::Local(_), _) => Some(Session::local()),
+        (Endpoint::Remote(_), Some(login)) => Some(Session::open(login).await?),
+        (Endpoint::Remote(_), None) => None,
     };
     let mut machine = None;
     if let Some(session) = session {
@@ -372,6 +419,7 @@ async fn describe_seed(
 
     Ok(Seed {
         addr: connected.addr.clone(),
+        login_host: login.map(|login| login.host().to_owned()),
         others: others.map(|member| member.addr.clone()).collect(),
         vxlan_port: if vxlan_port == 0 { VXLAN_PORT } else { vxlan_port },
         wireguard_port: None,

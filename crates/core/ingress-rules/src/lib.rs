@@ -13,12 +13,15 @@ pub mod credentials;
 pub mod delivery;
 pub mod maintenance;
 mod protection;
+pub mod reach;
 pub mod route_files;
 pub mod rule_keys;
 pub mod served;
 pub mod server_urls;
 pub mod table;
 pub mod task_routes;
+#[cfg(test)]
+mod tests;
 pub mod traefik_catalog;
 pub mod traefik_specs;
 

@@ -76,6 +76,8 @@ table! {
         Routes => (INGRESS, "routes"),
         /// Its proxy knows the keys of [`crate::route::Route::is_extended`].
         ExtendedRoutes => (INGRESS, "middleware"),
+        /// Its proxy reaches other proxies through WireGuard, and is reached there.
+        TunneledHop => (INGRESS, "tunnel"),
         /// It fetches stored images.
         StoredImages => (IMAGE, "cluster-store"),
         /// It accepts standalone containers and engine requests.
@@ -280,6 +282,7 @@ mod tests {
         (Capability::BlockedMesh, "Network", "swarmd-mesh-blocked"),
         (Capability::Routes, "Ingress", "routes"),
         (Capability::ExtendedRoutes, "Ingress", "middleware"),
+        (Capability::TunneledHop, "Ingress", "tunnel"),
         (Capability::StoredImages, "Image", "cluster-store"),
         (Capability::Standalone, "Runtime", "standalone"),
         (Capability::OneOffCommands, "Runtime", "one-off"),

@@ -10,6 +10,7 @@ pub mod attachment;
 pub mod autoscale;
 pub mod capabilities;
 pub mod capacity;
+pub mod clock;
 pub mod cluster;
 pub mod compat;
 pub mod conditions;
@@ -42,6 +43,7 @@ pub mod naming;
 pub mod network;
 pub mod network_identity;
 pub mod node;
+pub mod node_addresses;
 pub mod one_off;
 pub mod options;
 pub mod pinned_tag;
@@ -109,6 +111,6 @@ pub use task_state::{Actor, TaskState};
 pub use time::Timestamp;
 pub use timers::Timers;
 pub use volumes::{
-    backup, claim, data_history, generation, host_path, image_volume, local_snapshot, operation,
-    removal, replication, seed, snapshot_choice, writer,
+    backup, backup_failure, claim, data_history, generation, host_path, image_volume,
+    local_snapshot, operation, removal, replication, seed, snapshot_choice, writer,
 };

@@ -23,6 +23,7 @@ use leadership::{
 };
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
+use types::Timestamp;
 
 use crate::clock::{self, MonotonicClock, WallClock};
 use crate::quorum::BoxFuture;
@@ -222,6 +223,19 @@ impl ReplicatedStore {
     /// Returns the clock of a leadership, or `None` if the leadership has ended.
     pub fn clock(&self, leadership: Leadership) -> Option<MonotonicClock> {
         self.with_leadership(leadership, |l| l.clock)
+    }
+
+    /// Returns the time of the wall clock that leaderships start from.
+    pub fn wall_time(&self) -> Timestamp {
+        (self.wall)()
+    }
+
+    /// Returns the cluster time that a write would get now. A follower can only estimate it.
+    pub fn now(&self) -> Timestamp {
+        match self.leadership().and_then(|leadership| self.clock(leadership)) {
+            Some(clock) => clock.now(),
+            None => self.state().cluster_time(self.wall_time()),
+        }
     }
 
     /// Waits until the leadership's clock has been far behind the wall clock for some time.

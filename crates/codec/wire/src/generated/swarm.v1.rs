@@ -1346,6 +1346,9 @@ pub struct ClusterRecord {
     pub log_keepers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "1270")]
     pub mutes: ::prost::alloc::vec::Vec<MuteRecord>,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "1600")]
+    pub clock_leads: ::prost::alloc::vec::Vec<ClockLeadRecord>,
     /// How often the cluster state was restored or forced.
     #[prost(uint64, tag = "230")]
     pub recoveries: u64,
@@ -1367,6 +1370,16 @@ pub struct ClusterRecord {
     /// Raising it has every node rotate its WireGuard key.
     #[prost(uint64, tag = "111")]
     pub traffic_key_generation: u64,
+}
+/// How far cluster time was ahead of the wall clock in one period. Both times are cluster times.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClockLeadRecord {
+    #[prost(fixed64, tag = "1")]
+    pub since_ns: u64,
+    #[prost(fixed64, tag = "2")]
+    pub measured_at_ns: u64,
+    #[prost(uint64, tag = "3")]
+    pub lead_nanos: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MetaRecord {
@@ -4561,6 +4574,9 @@ pub struct DrillStatus {
     /// The volumes of the project.
     #[prost(string, repeated, tag = "12")]
     pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What the last drill that passed could not prove; empty if every service was checked.
+    #[prost(string, tag = "1600")]
+    pub unproven: ::prost::alloc::string::String,
 }
 /// What is absent stays as it is.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4794,6 +4810,11 @@ pub mod encryption_changed {
         pub is_up: bool,
         #[prost(bool, tag = "6")]
         pub is_key_due: bool,
+        /// More IP addresses, which are tried while the node does not answer.
+        #[prost(string, repeated, tag = "1620")]
+        pub other_endpoints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        #[prost(bool, tag = "1621")]
+        pub is_behind_nat: bool,
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4884,9 +4905,13 @@ pub struct SurveyedNode {
     /// "kernel" or "userspace" while it runs WireGuard.
     #[prost(string, tag = "111")]
     pub wireguard: ::prost::alloc::string::String,
-    /// HOST:PORT at which its ingress proxy expects the other proxies; empty if it has none.
+    /// HOST:PORT at which its ingress proxy expects the other proxies; empty if it has none, or if they
+    /// have several ways to it.
     #[prost(string, tag = "112")]
     pub proxy_addr: ::prost::alloc::string::String,
+    /// Which entry nodes cannot reach its proxy, as "problem; fix"; empty if all can.
+    #[prost(string, tag = "1620")]
+    pub proxy_problem: ::prost::alloc::string::String,
     /// The MTU of the link that carries its tasks' traffic; 0 if unknown.
     #[prost(uint32, tag = "270")]
     pub link_mtu: u32,

@@ -177,7 +177,7 @@ impl World {
                 continue;
             };
             let (held, published) = (self.traffic_keys.held.get(&node.id), Peer::of(node, state));
-            let is_settled = held.zip(published).is_some_and(|(held, published)| {
+            let is_settled = held.zip(published.as_ref()).is_some_and(|(held, published)| {
                 let is_old = published.is_key_due || self.traffic_keys.due.contains(&held.key);
                 held.key == published.key && !is_old
             });
