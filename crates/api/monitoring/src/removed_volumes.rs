@@ -14,14 +14,14 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
     removed.sort_by_key(|(_, removal)| std::cmp::Reverse(removal.removed_at));
 
     let problem_of = |(record, removal): (&Operation, &Removal)| match removal.spare {
-        SpareState::Kept if removal.was_protected => Some(removed_problem(record, removal)),
+        SpareState::Kept if removal.was_protected => Some(removed_problem(state, record, removal)),
         SpareState::Lost => Some(lost_problem(state, record)),
         _ => None,
     };
     removed.into_iter().filter_map(problem_of).collect()
 }
 
-fn removed_problem(record: &Operation, removal: &Removal) -> Problem {
+fn removed_problem(state: &State, record: &Operation, removal: &Removal) -> Problem {
     let volume = &record.volume;
     let size = match record.outcome.total_bytes {
         0 => String::new(),
@@ -32,7 +32,7 @@ fn removed_problem(record: &Operation, removal: &Removal) -> Problem {
         name => format!("user {name}"),
     };
 
-    let until = removal.kept_until().to_string();
+    let until = state.wall_time(removal.kept_until()).to_string();
     let text = format!(
         "{user} has removed volume {volume}{size}, which had backups or replication; its data is \
          kept until {until:.16}Z\nhint: if that was a mistake, run `swarmctl volume undelete \

@@ -105,6 +105,7 @@ impl World {
             owned: Owned::default(),
             previews: PreviewGrant::default(),
             copy: None,
+            backup_changes: types::backup::SettingsChanges::default(),
         };
         edit(&mut stack);
         self.create(stack);

@@ -442,7 +442,7 @@ fn describe_health(
     now: Timestamp,
 ) -> pb::BackupHealth {
     let change = volume_operations::SettingsChange::of(state, &health.volume);
-    let held_until = change.and_then(|change| change.held_until(now));
+    let held_until = change.and_then(|change| change.held_until(state.cluster_time(now)));
     let (problem, message) = health
         .problem
         .map(|problem| (problem.kind.to_owned(), problem.message))
@@ -455,7 +455,7 @@ fn describe_health(
         cron: health.cron,
         retention: health.retention.map(|kept| kept.to_string()).unwrap_or_default(),
         floor: health.floor.map(|kept| kept.to_string()).unwrap_or_default(),
-        held_until_ns: held_until.unwrap_or_default().0,
+        held_until_ns: held_until.map_or(0, |end| state.wall_time(end).0),
         last_success_ns: health.last_success.unwrap_or_default().0,
         last_check_ns: health.last_check.unwrap_or_default().0,
         last_verified_ns: health.last_verified.unwrap_or_default().0,

@@ -160,7 +160,7 @@ pub fn release(
     let actions = removal::start(&state, id, copy(&state, name, primary), &requester.name);
     draft.add(Step::together(actions.map_err(refused)?))?;
 
-    let kept_until_ns = state.time().plus(state.keep_removed()).0;
+    let kept_until_ns = state.wall_time(state.time()).plus(state.keep_removed()).0;
     Ok(pb::ReleaseVolumeResponse { operation_id: id.to_string(), kept_until_ns })
 }
 
@@ -200,8 +200,8 @@ pub fn list(state: &State) -> Vec<pb::RemovedVolume> {
             node_id: record.node.to_string(),
             hostname: state.node_name(record.node),
             user: removal.user.clone(),
-            removed_at_ns: removal.removed_at.0,
-            kept_until_ns: removal.kept_until().0,
+            removed_at_ns: state.wall_time(removal.removed_at).0,
+            kept_until_ns: state.wall_time(removal.kept_until()).0,
             bytes: record.outcome.total_bytes,
         })
         .collect();

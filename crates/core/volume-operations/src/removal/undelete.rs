@@ -78,7 +78,7 @@ pub fn choose<'a>(view: &'a State, volume: &str, ids: &[String]) -> Result<Chose
 }
 
 fn describe(view: &State, Chosen { record, removal }: Chosen<'_>) -> String {
-    let time = removal.removed_at.to_string();
+    let time = view.wall_time(removal.removed_at).to_string();
     format!("{:.12} (at {time:.19}Z on node {})", record.id, view.node_name(record.node))
 }
 

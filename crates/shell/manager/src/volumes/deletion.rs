@@ -76,7 +76,7 @@ async fn await_result(
     while let Some(state) = next {
         let Some(removal) = state.operations().get(id) else { break };
         match removal.phase {
-            Phase::Done => return Ok(success(removal)),
+            Phase::Done => return Ok(success(&state, removal)),
             Phase::Failed => {
                 let status = if removal.outcome.is_in_use { IN_USE } else { FAILED };
                 return Ok(refusal(status, &removal.outcome.message));
@@ -89,10 +89,10 @@ async fn await_result(
     Err(Status::unavailable("its node has not answered, and removes the volume when it returns"))
 }
 
-fn success(done: &types::Operation) -> Vec<Output> {
+fn success(state: &State, done: &types::Operation) -> Vec<Output> {
     let kept_until = done.as_removed_volume().map(|removal| pb::Header {
         name: KEPT_UNTIL_HEADER.to_owned(),
-        value: removal.kept_until().0.to_string(),
+        value: state.wall_time(removal.kept_until()).0.to_string(),
     });
     let head = pb::EngineAnswer { status: DELETED, headers: kept_until.into_iter().collect() };
     vec![Output::Answer(head), Output::ExitCode(0)]
