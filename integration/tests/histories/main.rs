@@ -16,6 +16,7 @@ mod deployers;
 mod engines;
 mod generator;
 mod history;
+mod markers;
 mod members;
 mod neighbors;
 mod observer;

@@ -9,6 +9,7 @@ use types::backup::Method;
 use types::claim::VolumePolicy;
 use types::data_history::{DataHistory, HistoryReport, Position, Standing};
 use types::data_path::{DataPath, TrafficEncryption};
+use types::image::ProjectBuild;
 use types::level::{
     NEWEST, OLDEST, PREVIOUS_KEYS, STORED_IMAGES, TYPED_EVICTIONS, TYPED_REASONS, VOLUME_CLAIMS,
 };
@@ -160,6 +161,12 @@ fn service_level(service: &types::Service) -> Option<u32> {
 /// Returns the level of the fields that an object has gained after its kind was introduced.
 fn fields_level(object: &Object) -> Option<u32> {
     match object {
+        Object::StoredImage(image) if image.builds.values().any(ProjectBuild::has_origin) => {
+            Some(types::level::BUILD_ORIGINS)
+        }
+        Object::GitSource(source) if source.progress.has_hold(types::git::Hold::Unapplied) => {
+            Some(types::level::UNAPPLIED_COMMITS)
+        }
         Object::Cluster(cluster) if !cluster.clock_leads.is_empty() => {
             Some(types::level::CLOCK_LEADS)
         }
