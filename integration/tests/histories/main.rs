@@ -12,6 +12,7 @@ extern crate test_attribute;
 
 mod backups;
 mod container;
+mod deployers;
 mod engines;
 mod generator;
 mod history;

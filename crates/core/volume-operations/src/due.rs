@@ -14,6 +14,7 @@ use types::operation::{Integrity, OperationKind, OperationOutcome, Phase};
 use types::{Claim, Entropy, Meta, Operation, OperationId, TaskState, Timestamp};
 
 use crate::controller::has_passed;
+use crate::floor::retention_for;
 use crate::history::{History, Latest};
 use crate::member_sets::{may_pause, member_using};
 use crate::moment::written_together;
@@ -210,6 +211,7 @@ fn start(view: &State, members: &[&Candidate<'_>], entropy: &mut dyn Entropy, pl
             continue;
         };
 
+        let kept = member.schedule.retention.at_least(member.schedule.floor);
         let operation = Operation {
             id: OperationId::random(entropy),
             meta: Meta::default(),
@@ -219,7 +221,7 @@ fn start(view: &State, members: &[&Candidate<'_>], entropy: &mut dyn Entropy, pl
             target: member.target.clone(),
             work: OperationKind::Backup {
                 method: member.schedule.method.clone(),
-                retention: Some(member.schedule.retention),
+                retention: Some(retention_for(view, &member.subject.0, node, kept)),
             },
             phase: Phase::Assigned,
             outcome: OperationOutcome::default(),

@@ -10,6 +10,7 @@
 //!   tasks of a volume that is restored, fails what cannot finish, and deletes old records.
 //! - [`captured_together`]: which backups share one pause.
 //! - [`snapshots`]: the local snapshots that a release takes before an upgrade.
+//! - [`removal`]: removed volumes, which are kept for a while and can come back.
 //! - [`health`]: which backups have failed, are overdue or are damaged.
 //! - [`known_history`] and [`setbacks`]: the order of backups, and data that has gone backwards.
 //! - [`Copies`] and [`Recovery`]: what a node holds, and how that is recovered after its loss.
@@ -25,6 +26,7 @@ mod controller;
 mod copies;
 mod data_history;
 mod due;
+mod floor;
 mod generations;
 mod health;
 mod history;
@@ -35,6 +37,7 @@ mod moment;
 mod moves;
 mod progress;
 mod recovery;
+pub mod removal;
 mod replicated;
 mod request;
 mod restore_group;
@@ -51,6 +54,7 @@ pub use architectures::architecture_warning;
 pub use controller::BackupController;
 pub use copies::{Copies, HeldCopy, LastBackup, rejoined_holder};
 pub use data_history::{KnownHistory, known_history, recorded_number};
+pub use floor::SettingsChange;
 pub use health::{BACKWARDS, BackupProblem, BackupStatus, UNPROVEN, health};
 pub use history::has_predecessor;
 pub use member_sets::check_member_pin;

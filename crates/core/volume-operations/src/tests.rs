@@ -25,6 +25,7 @@ mod image_volumes;
 mod moments;
 mod moves;
 mod recovery;
+mod removals;
 mod replicated_undo;
 mod restored_images;
 mod state_backups;
@@ -60,6 +61,7 @@ fn target(has_cluster_state: bool) -> Target {
         password: <_>::default(),
         cron: "0 3 * * *".to_owned(),
         check_cron: types::backup::CHECKS_OFF.to_owned(),
+        floor: None,
         time_zone: String::new(),
         retention: Retention::default(),
         has_cluster_state,

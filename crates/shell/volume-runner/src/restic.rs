@@ -3,6 +3,7 @@
 mod check;
 mod diagnostics;
 mod epochs;
+mod hold;
 #[cfg(test)]
 mod retention_tests;
 mod sparing;
@@ -214,6 +215,7 @@ impl Restic<'_> {
         }
         if tags.is_scheduled {
             names.push(TAG_SCHEDULED.to_owned());
+            names.extend(self.settings_tag());
         }
         if tags.is_dump {
             names.push(TAG_DUMP.to_owned());
@@ -287,7 +289,7 @@ impl Restic<'_> {
         is_dump: bool,
         spared: &[String],
     ) -> Result<()> {
-        let own = format!("--tag={TAG_SCHEDULED},{}", self.origin());
+        let own = format!("--tag={TAG_SCHEDULED},{}{}", self.origin(), self.unless_held());
         let mut selection = if is_dump {
             vec![format!("{own},{TAG_DUMP}")]
         } else {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use manager_client::operation::origin;
 use serde_json::json;
 use types::Timestamp;
+use types::backup::Retention;
 use wire::swarm::v1::{
     BackupHealth, BackupSnapshot, ListBackupHealthRequest, OperationStatus, SnapshotImage,
     SnapshotStanding,
@@ -157,11 +158,15 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
     let drills = super::drill::list(client).await?;
     let row = |health: &BackupHealth| {
         let drill = drills.iter().find(|drill| drill.volumes.contains(&health.volume));
+        let held_until = Some(health.held_until_ns).filter(|nanos| *nanos > 0);
         json!({
             "ID": subject(&health.volume, health.slot),
             "Volume": subject(&health.volume, health.slot),
             "Target": health.target,
             "Schedule": health.cron,
+            "Keep": health.retention,
+            "KeepAtLeast": health.floor,
+            "HeldUntil": held_until.map(time).unwrap_or_default(),
             "LastBackup": age(health.last_success_ns),
             "LastCheck": age(health.last_check_ns),
             "LastVerified": age(health.last_verified_ns),
@@ -185,9 +190,30 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
     // Scripts may read the status as the last column, so only a cluster with drills has another.
     let shown = columns.len() - usize::from(drills.is_empty());
     table(&columns[..shown], backups.iter().map(row), args)?;
+    if args.format.is_none() && !args.quiet {
+        backups.iter().filter_map(retention_note).for_each(|note| out::note(&note));
+    }
     super::drill::warn(&drills);
     print_problems(backups.iter());
     Ok(())
+}
+
+/// Says what keeps more backups of a volume than its own setting does. The table has no columns
+/// for that, because scripts read it by position.
+fn retention_note(health: &BackupHealth) -> Option<String> {
+    let own: Retention = health.retention.parse().ok()?;
+    let mut note = format!("note: {} keeps {own}", subject(&health.volume, health.slot));
+
+    let has_higher_floor = health.floor.parse().is_ok_and(|floor| !own.covers(floor));
+    if has_higher_floor {
+        note += &format!(", and at least {} as target {} demands", health.floor, health.target);
+    }
+    let is_held = health.held_until_ns > 0;
+    if is_held {
+        let until = time(health.held_until_ns);
+        note += &format!("; the backups from before a deployer's last change stay until {until}");
+    }
+    (has_higher_floor || is_held).then_some(note)
 }
 
 /// Describes the age of the latest backup of a volume's copies in `slots`, and any backup problem.

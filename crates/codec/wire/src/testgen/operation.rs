@@ -9,6 +9,7 @@ use types::data_history::{
 use types::id::ReleaseId;
 use types::local_snapshot::{LocalSnapshot, SnapshotRestore};
 use types::operation::{Integrity, Move, OperationKind, OperationOutcome, Phase, Restore, Verify};
+use types::removal::{Removal, SpareState, Undelete};
 use types::{Annotations, NodeId, Operation, OperationId, Target, TargetId};
 
 use super::Gen;
@@ -28,6 +29,7 @@ impl Gen {
             check_cron: self.text(),
             time_zone: self.text(),
             retention: self.retention(),
+            floor: self.maybe(Self::retention),
             has_cluster_state: self.flip(),
             is_confirmed: self.flip(),
             is_read_only: self.flip(),
@@ -52,6 +54,7 @@ impl Gen {
                 snapshots: self.list(Self::backup_snapshot),
                 history: self.history_report(),
                 previous: self.text(),
+                is_in_use: self.flip(),
                 repositories: self.list(Self::text),
                 paused_millis: self.number(),
                 copied_bytes: self.number(),
@@ -111,6 +114,19 @@ impl Gen {
         text.parse().unwrap_or_default()
     }
 
+    fn removal(&mut self) -> Removal {
+        use SpareState::{Discarded, Expired, Kept, Lost};
+        Removal {
+            user: self.text(),
+            stack: self.maybe(|g| types::id::StackId::random(g.entropy())),
+            removed_at: self.timestamp(),
+            period: Duration::from_secs(self.number()),
+            was_protected: self.flip(),
+            claims: self.list(Self::claim),
+            spare: self.pick(&[Kept, Expired, Discarded, Lost]),
+        }
+    }
+
     fn work(&mut self) -> OperationKind {
         let dump = Method::Command {
             service: self.text(),
@@ -147,12 +163,21 @@ impl Gen {
         let snapshot_restore =
             SnapshotRestore { release, snapshot: OperationId::random(self.entropy()) };
 
+        let removal = OperationKind::Removal(Box::new(self.removal()));
+        let undelete = OperationKind::Undelete(Box::new(Undelete {
+            removal: OperationId::random(self.entropy()),
+            displaced_id: OperationId::random(self.entropy()),
+            displaced: self.removal(),
+        }));
+
         self.pick(&[
             OperationKind::Check,
             OperationKind::List,
             backup,
             restore,
             moved,
+            removal,
+            undelete,
             local_snapshot,
             OperationKind::SnapshotRestore(snapshot_restore),
             OperationKind::Verify(Verify::Repository { part }),
