@@ -97,6 +97,7 @@ mod stalls;
 mod static_addresses;
 mod stored_state;
 mod support;
+mod undelete;
 mod unexpected_problems;
 mod unlock_keys;
 mod unsupported;

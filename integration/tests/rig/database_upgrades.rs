@@ -2,6 +2,7 @@
 
 mod lost_nodes;
 mod storage;
+mod undelete;
 mod worst_day;
 
 use std::collections::BTreeSet;

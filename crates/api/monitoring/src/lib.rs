@@ -24,6 +24,7 @@ pub mod observed;
 pub mod overview;
 mod problem;
 pub mod problems;
+mod removed_volumes;
 pub mod replication;
 mod shortfall;
 mod sick_nodes;

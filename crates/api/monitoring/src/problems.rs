@@ -74,6 +74,7 @@ pub fn list(state: &State, managers: &Managers, wall: Timestamp) -> Vec<Problem>
     }
     problems.extend(super::member_sets::problems(state, now));
     problems.extend(of_data(state, wall));
+    problems.extend(super::removed_volumes::problems(state));
     problems.extend(of_ingress(state, wall));
     problems.extend(of_addresses(state));
     problems.extend(super::downgrades::problems(state, now));

@@ -112,5 +112,5 @@ pub use time::Timestamp;
 pub use timers::Timers;
 pub use volumes::{
     backup, backup_failure, claim, data_history, generation, host_path, image_volume,
-    local_snapshot, operation, replication, seed, snapshot_choice, writer,
+    local_snapshot, operation, removal, replication, seed, snapshot_choice, writer,
 };

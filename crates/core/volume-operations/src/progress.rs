@@ -26,6 +26,7 @@ pub fn report(
     entropy: &mut dyn Entropy,
 ) -> Vec<Action> {
     crate::compat::fit_to_level(view, &mut outcome);
+    outcome.is_in_use &= operation.as_removal().is_some();
     if let Some(work) = operation.as_snapshot() {
         return snapshots::report(view, Part { operation, work }, phase, outcome, entropy);
     }
@@ -48,15 +49,20 @@ pub fn report(
     }
 
     let mut next = Operation { phase, outcome, ..operation.clone() };
-    let of_claim = match phase {
+    let mut actions = match phase {
+        Phase::Done if next.work.is_removal_or_undelete() => match next.as_undelete() {
+            Some(work) => crate::removal::commit_undelete(view, &next, work, entropy),
+            None => Vec::new(),
+        },
         Phase::Done if replaces_data => {
             add_restore_warnings(view, &mut next);
-            Some(claim_restored(view, &next, entropy))
+            vec![claim_restored(view, &next, entropy)]
         }
-        Phase::Done => setbacks::after_operation(view, &next),
-        _ => None,
+        Phase::Done => setbacks::after_operation(view, &next).into_iter().collect(),
+        _ => Vec::new(),
     };
-    of_claim.into_iter().chain([Action::Update(next.into())]).collect()
+    actions.push(Action::Update(next.into()));
+    actions
 }
 
 fn add_restore_warnings(view: &State, restore: &mut Operation) {

@@ -3,6 +3,7 @@
 
 mod image_volumes;
 mod lost_pairs;
+mod removals;
 
 use types::naming::STACK_LABEL;
 use types::replication::{GroupPhase, MemberStage, NodeReport, REPLICATED_WITH_LABEL};
@@ -287,7 +288,7 @@ fn the_copies_are_neither_pinned_nor_removed_one_by_one() {
             name: "data".to_owned(),
             node_id,
             force: true,
-            dry_run: false,
+            ..<_>::default()
         };
         world.edit(|draft, _| volume::release(draft, &request))
     };

@@ -4,4 +4,5 @@ pub(super) mod claim;
 mod data_history;
 pub mod generation;
 pub mod operation;
+mod removal;
 pub mod replication;
