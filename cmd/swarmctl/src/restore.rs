@@ -88,6 +88,7 @@ async fn read_cluster(client: &Client, project: Option<String>) -> Result<Invent
         project,
         overview: overview.await?,
         volumes: crate::volume::list(client, pb::ListLocalVolumesRequest::default()).await?,
+        removed: crate::volume::removed::list(client).await?,
         operations: operation::list(client, "").await?,
         ..Inventory::default()
     };

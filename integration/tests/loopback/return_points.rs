@@ -162,6 +162,25 @@ fn a_superseded_copy_and_a_lost_node_come_back_with_their_commands() -> Result<(
 }
 
 #[test]
+#[ignore = "soak: runs restic many times"]
+fn a_project_that_was_removed_with_its_volumes_still_has_its_points() -> Result<()> {
+    if program_or_skip("restic")?.is_none() {
+        return Ok(());
+    }
+    let mut shop = Shop::new(1)?;
+    shop.set_rows(0, "backed up")?;
+    shop.ok("volume backup shop_data")?;
+    shop.set_rows(0, "the latest")?;
+    shop.ok(&format!("compose -f {} down --volumes", shop.file().display()))?;
+
+    assert_has(&shop.points("backup")?[0], "--node NODE");
+    let undelete = advice("swarmctl volume undelete {name} --id {id}");
+    undelete.printed_in(&shop.points("removed volume")?[0])?.run(&mut shop.0, 0)?;
+    assert_eq!(shop.rows(0)?, "the latest");
+    Ok(())
+}
+
+#[test]
 #[ignore = "soak: loses the quorum"]
 fn a_lost_quorum_comes_first() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;

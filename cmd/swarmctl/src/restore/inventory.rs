@@ -38,6 +38,8 @@ pub(super) struct Inventory {
     pub project: Option<String>,
     pub overview: pb::ClusterOverview,
     pub volumes: Vec<pb::LocalVolume>,
+    /// Newest first.
+    pub removed: Vec<pb::RemovedVolume>,
     pub operations: Vec<pb::OperationStatus>,
     pub health: Vec<pb::BackupHealth>,
     /// Those of each stack, newest first.
@@ -72,6 +74,12 @@ impl Inventory {
         !self.deployed_stacks().is_empty()
             || !self.backups.is_empty()
             || self.own_volumes().next().is_some()
+            || self.own_removed().next().is_some()
+    }
+
+    /// Returns the removed volumes to list.
+    pub(super) fn own_removed(&self) -> impl Iterator<Item = &pb::RemovedVolume> {
+        self.removed.iter().filter(|removed| self.includes(&removed.name))
     }
 
     /// Whether a volume is to be listed. One that nothing has mounted, such as a volume that only a

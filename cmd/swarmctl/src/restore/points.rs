@@ -5,6 +5,7 @@ use wire::swarm::v1 as pb;
 use wire::swarm::v1::volume_location::Status;
 
 use super::inventory::{Inventory, LostNode, Repository, is_in_use, replaced_volume};
+use crate::listing::time;
 
 const NODE_IS_DOWN: &str = "unavailable while its node is down";
 
@@ -14,6 +15,7 @@ pub(super) enum Kind {
     LostQuorum,
     LostNode,
     Standby,
+    Removed,
     Replaced,
     OtherCopy,
     Snapshot,
@@ -26,6 +28,7 @@ impl Kind {
             Self::LostQuorum => "lost quorum",
             Self::LostNode => "lost node",
             Self::Standby => "standby",
+            Self::Removed => "removed volume",
             Self::Replaced => "replaced data",
             Self::OtherCopy => "other copy",
             Self::Snapshot => "snapshot",
@@ -90,6 +93,7 @@ pub(super) fn of(inventory: &Inventory) -> Vec<Point> {
             points.extend(copy(inventory, volume, location));
         }
     }
+    points.extend(inventory.own_removed().map(|volume| removed(inventory, volume)));
     for release in &inventory.releases {
         let ready = release.snapshots.iter().filter(|snapshot| snapshot.is_ready);
         points.extend(ready.filter_map(|ready| snapshot(inventory, release, ready)));
@@ -166,6 +170,19 @@ fn replaced(inventory: &Inventory, original: &str, kept: &str, place: String) ->
     let point = Point::new(Kind::Replaced, original, place, "swarmctl compose up -d".to_owned());
     Point { id: kept.to_owned(), time_ns, ..point }
         .with_note(format!("first mount the volume with name: {kept} in the compose file"))
+}
+
+fn removed(inventory: &Inventory, volume: &pb::RemovedVolume) -> Point {
+    let name = &volume.name;
+    let id = format!("{:.12}", volume.id);
+    let command = format!("swarmctl volume undelete {name} --id {id}");
+    let point = Point::new(Kind::Removed, name, format!("node {}", volume.hostname), command);
+    let point = Point { id, time_ns: Some(volume.removed_at_ns), ..point }
+        .with_note(format!("kept until {}", time(volume.kept_until_ns)));
+
+    let mut nodes = inventory.overview.nodes.iter();
+    let is_up = nodes.any(|node| node.id == volume.node_id && node.state != "down");
+    if is_up { point } else { point.with_note(NODE_IS_DOWN) }
 }
 
 /// Returns the point for a snapshot, unless no release from before it is kept.
