@@ -257,7 +257,8 @@ fn lose_primary_after_reboot_of_standby(cluster: &mut Cluster, nodes: &Nodes) ->
     let listed = advice("swarmctl volume promote {name} {node} --force")
         .printed_in(&ctl(cluster, "restore shop")?.ok()?)?;
     let promote = promote.printed_in(&stderr)?;
-    assert_has(&stderr, &listed.lines()?[0].join(" "));
+    // The hint names the node by its ID.
+    assert_has(&stderr, &listed.lines()?[0].join(" ").replace("n2", &cluster.row(0, 1)?.id));
     promote.with(&["--yes"]).run(cluster, 0)?;
     wait_on(cluster, "n2")?;
     wait_output(cluster, "events --filter action=promoted", "on n2 by force").map(drop)
