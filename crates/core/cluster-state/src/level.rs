@@ -172,14 +172,24 @@ fn fields_level(object: &Object) -> Option<u32> {
         }
         _ if has_data_history(object) => Some(types::level::DATA_HISTORY),
         _ if has_undelete(object) => Some(types::level::UNDELETE),
+        Object::Node(node) if node.spec_since.is_some() => Some(types::level::NODE_SPEC_VERSIONS),
+        Object::Ingress(ingress) if ingress.former_bindings.iter().any(|old| old.is_guess) => {
+            Some(types::level::GUESSED_LOGINS)
+        }
+        Object::Release(release) if release.settings.is_some() => {
+            Some(types::level::PROJECT_SETTINGS)
+        }
+        _ => earlier_fields_level(object),
+    }
+}
+
+/// Like [`fields_level`], for the fields up to level 6.
+fn earlier_fields_level(object: &Object) -> Option<u32> {
+    match object {
         _ if has_writers(object) => Some(types::level::WRITERS),
         Object::Cluster(cluster) if !cluster.mutes.is_empty() => Some(types::level::MUTES),
         Object::Cluster(cluster) if cluster.kept_logs != Default::default() => {
             Some(types::level::KEPT_LOGS)
-        }
-        Object::Node(node) if node.spec_since.is_some() => Some(types::level::NODE_SPEC_VERSIONS),
-        Object::Ingress(ingress) if ingress.former_bindings.iter().any(|old| old.is_guess) => {
-            Some(types::level::GUESSED_LOGINS)
         }
         Object::Ingress(ingress) if !ingress.former_bindings.is_empty() => {
             Some(types::level::FORMER_BINDINGS)
@@ -190,9 +200,6 @@ fn fields_level(object: &Object) -> Option<u32> {
         }
         Object::Inventory(inventory) if !inventory.empty.is_empty() => {
             Some(types::level::ADMISSION)
-        }
-        Object::Release(release) if release.settings.is_some() => {
-            Some(types::level::PROJECT_SETTINGS)
         }
         Object::Release(release) if !release.consequences.is_empty() => {
             Some(types::level::ADMISSION)

@@ -79,7 +79,7 @@ pub(crate) async fn unreached(
     }
 
     let mut attempts = JoinSet::new();
-    for addr in advertised.iter().cloned() {
+    for addr in advertised.clone() {
         let dialer = Dialer::member(credentials.clone()).without_detours();
         attempts.spawn(async move { dialer.connect(&addr).await.is_ok() });
     }

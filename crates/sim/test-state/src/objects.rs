@@ -211,6 +211,7 @@ impl World {
             finished_at: Timestamp::ZERO,
             members,
             consequences: Vec::new(),
+            settings: None,
         });
         self.state.releases().get(id).expect("it was created").clone()
     }
