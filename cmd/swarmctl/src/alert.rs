@@ -127,13 +127,11 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::History(args) => crate::history::problems::run(client, &args).await,
         Command::Ls(args) => list_problems(client, &args).await,
-        Command::Mute { duration, problem } => {
-            Box::pin(mute(client, problem.join(" "), duration)).await
-        }
-        Command::Unmute { problem } => Box::pin(unmute(client, problem.join(" "))).await,
-        Command::Email(command) => Box::pin(command.run(client)).await,
-        Command::Ntfy(command) => Box::pin(command.run(client)).await,
-        Command::Heartbeat(command) => Box::pin(command.run(client)).await,
+        Command::Mute { duration, problem } => mute(client, problem.join(" "), duration).await,
+        Command::Unmute { problem } => unmute(client, problem.join(" ")).await,
+        Command::Email(command) => command.run(client).await,
+        Command::Ntfy(command) => command.run(client).await,
+        Command::Heartbeat(command) => command.run(client).await,
         Command::Webhook(Webhook::Manage(command)) => manage(client, command, None).await,
         Command::Webhook(Webhook::Add { delay, payload, filter, name, url }) => {
             let is_text_only = payload == "text";

@@ -295,11 +295,11 @@ impl Cli {
             Command::Man { dir } => completion::manual(Self::documented(), &dir),
             Command::Doctor(args) => {
                 let is_local = !selection.is_remote()?;
-                Box::pin(crate::doctor::run(connect().await, is_local, &args)).await
+                crate::doctor::run(connect().await, is_local, &args).await
             }
-            Command::Restore(args) => Box::pin(crate::restore::run(connect().await, &args)).await,
+            Command::Restore(args) => crate::restore::run(connect().await, &args).await,
             Command::Version(args) => version::run(connect().await, &args).await,
-            Command::Console(args) => Box::pin(crate::console::run(&selection, args)).await,
+            Command::Console(args) => crate::console::run(&selection, args).await,
             Command::Compose(args) => {
                 // An unknown context is reported only by the commands that connect.
                 let is_remote = selection.is_remote().unwrap_or(true);
@@ -308,18 +308,18 @@ impl Cli {
             Command::Stack(stack::Command::Deploy(args)) if args.is_dry_run() => {
                 match connect().await {
                     Err(error) if selection.is_remote()? => Err(error),
-                    client => Box::pin(args.preview(client)).await,
+                    client => args.preview(client).await,
                 }
             }
             // Each manager is unlocked by itself, so another one cannot stand in.
             Command::Cluster(command @ cluster::Command::Unlock) => {
                 let client = selection.endpoint()?.connect().await?;
-                Box::pin(cluster::run(&client, command)).await
+                cluster::run(&client, command).await
             }
             command => {
                 let client = connect().await?;
                 match Box::pin(command.run_with(client.clone(), &selection)).await {
-                    Err(error) => Err(Box::pin(hints::with_full_name(&client, error)).await),
+                    Err(error) => Err(hints::with_full_name(&client, error).await),
                     done => done,
                 }
             }
@@ -332,37 +332,31 @@ impl Command {
     async fn run_with(self, client: Client, selection: &Selection) -> Result<()> {
         // Box each future, because their sizes vary widely and the largest would size this one.
         match self {
-            Self::Service(command) => Box::pin(service::run(&client, command)).await,
-            Self::Node(command) => Box::pin(node::run(&client, selection, command)).await,
-            Self::Task(command) => Box::pin(task::run(&client, command)).await,
-            Self::Exec(args) => Box::pin(exec::run(&client, &args)).await,
-            Self::PortForward(args) => Box::pin(crate::port_forward::run(&client, &args)).await,
-            Self::Logs(args) => Box::pin(service::logs::run(&client, &args)).await,
-            Self::Events(args) => Box::pin(crate::events::run(&client, &args)).await,
-            Self::Top(args) => Box::pin(crate::top::run(&client, &args)).await,
-            Self::Names { words } => {
-                Box::pin(completion::names(&client, Cli::documented(), &words)).await
-            }
-            Self::Cluster(command) => Box::pin(cluster::run(&client, command)).await,
-            Self::JoinToken(args) => Box::pin(join_token::run(&client, &args)).await,
-            Self::Ca(args) => Box::pin(ca::run(&client, &args)).await,
-            Self::Secret(command) => {
-                Box::pin(secret_config::run(&client, Kind::Secret, command)).await
-            }
-            Self::Config(command) => {
-                Box::pin(secret_config::run(&client, Kind::Config, command)).await
-            }
+            Self::Service(command) => service::run(&client, command).await,
+            Self::Node(command) => node::run(&client, selection, command).await,
+            Self::Task(command) => task::run(&client, command).await,
+            Self::Exec(args) => exec::run(&client, &args).await,
+            Self::PortForward(args) => crate::port_forward::run(&client, &args).await,
+            Self::Logs(args) => service::logs::run(&client, &args).await,
+            Self::Events(args) => crate::events::run(&client, &args).await,
+            Self::Top(args) => crate::top::run(&client, &args).await,
+            Self::Names { words } => completion::names(&client, Cli::documented(), &words).await,
+            Self::Cluster(command) => cluster::run(&client, command).await,
+            Self::JoinToken(args) => join_token::run(&client, &args).await,
+            Self::Ca(args) => ca::run(&client, &args).await,
+            Self::Secret(command) => secret_config::run(&client, Kind::Secret, command).await,
+            Self::Config(command) => secret_config::run(&client, Kind::Config, command).await,
             Self::Git(command) => Box::pin(crate::git::run(&client, command)).await,
-            Self::Stack(command) => Box::pin(stack::run(&client, command)).await,
-            Self::Image(command) => Box::pin(crate::image::run(&client, command)).await,
-            Self::Network(command) => Box::pin(network::run(&client, command)).await,
-            Self::Ingress(command) => Box::pin(crate::ingress::run(&client, command)).await,
-            Self::Route(command) => Box::pin(crate::ingress::run_route(&client, command)).await,
-            Self::Volume(command) => Box::pin(crate::volume::run(&client, command)).await,
-            Self::Backup(command) => Box::pin(crate::volume::backup::run(&client, command)).await,
-            Self::User(command) => Box::pin(crate::user::run(&client, command)).await,
-            Self::Alert(command) => Box::pin(crate::alert::run(&client, command)).await,
-            Self::Import(args) => Box::pin(swarm_import::run(&client, &args)).await,
+            Self::Stack(command) => stack::run(&client, command).await,
+            Self::Image(command) => crate::image::run(&client, command).await,
+            Self::Network(command) => network::run(&client, command).await,
+            Self::Ingress(command) => crate::ingress::run(&client, command).await,
+            Self::Route(command) => crate::ingress::run_route(&client, command).await,
+            Self::Volume(command) => crate::volume::run(&client, command).await,
+            Self::Backup(command) => crate::volume::backup::run(&client, command).await,
+            Self::User(command) => crate::user::run(&client, command).await,
+            Self::Alert(command) => crate::alert::run(&client, command).await,
+            Self::Import(args) => swarm_import::run(&client, &args).await,
             // `Cli::run` handles these commands itself.
             Self::Version(_)
             | Self::Completion { .. }

@@ -184,12 +184,12 @@ pub(crate) async fn run(
 ) -> Result<()> {
     deploy::say_project();
     let ComposeArgs { mut project, dry_run, progress: _, command } = args;
-    let prepared = Box::pin(previews::prepare(&connect, &mut project, &command, dry_run)).await?;
+    let prepared = previews::prepare(&connect, &mut project, &command, dry_run).await?;
     let previews::Prepared::Run(url) = prepared else {
         return Ok(());
     };
 
-    Box::pin(run_command(connect, is_remote, project, command, dry_run)).await?;
+    run_command(connect, is_remote, project, command, dry_run).await?;
     url.map_or(Ok(()), |url| crate::out::print(&url))
 }
 
@@ -201,66 +201,48 @@ async fn run_command(
     dry_run: bool,
 ) -> Result<()> {
     match command {
-        Command::Previews(args) => Box::pin(previews::ls(&connect().await?, &project, &args)).await,
-        Command::Config(args) => Box::pin(config::run(&connect, &project, &args)).await,
-        Command::Env(command) => {
-            Box::pin(env::run(&connect().await?, &project, &command, dry_run)).await
-        }
+        Command::Previews(args) => previews::ls(&connect().await?, &project, &args).await,
+        Command::Config(args) => config::run(&connect, &project, &args).await,
+        Command::Env(command) => env::run(&connect().await?, &project, &command, dry_run).await,
         Command::Run(_) | Command::Exec(_) | Command::Cp(_) | Command::PortForward(_)
             if dry_run =>
         {
             Err(CliError::Usage("this command has no --dry-run".to_owned()))
         }
         Command::Run(args) => Box::pin(run::run(&connect().await?, &project, &args)).await,
-        Command::Exec(args) => Box::pin(exec::run(&connect().await?, &project, &args)).await,
-        Command::Cp(args) => Box::pin(cp::run(&connect().await?, &project, &args)).await,
-        Command::Sync(args) => {
-            Box::pin(sync::run(&connect().await?, &project, &args, dry_run)).await
-        }
-        Command::Ls(args) => Box::pin(ls::run(&connect().await?, &args)).await,
-        Command::PortForward(args) => Box::pin(project.forward(&connect().await?, args)).await,
-        Command::Restart(args) => {
-            Box::pin(restart::run(&connect().await?, &project, &args, dry_run)).await
-        }
-        Command::Stop(args) => {
-            Box::pin(stop::run(&connect().await?, &project, &args, dry_run)).await
-        }
-        Command::Start(args) => {
-            Box::pin(start::run(&connect().await?, &project, &args, dry_run)).await
-        }
-        Command::Kill(args) => {
-            Box::pin(kill::run(&connect().await?, &project, &args, dry_run)).await
-        }
-        Command::Rm(args) => Box::pin(rm::run(&connect().await?, &project, &args, dry_run)).await,
+        Command::Exec(args) => exec::run(&connect().await?, &project, &args).await,
+        Command::Cp(args) => cp::run(&connect().await?, &project, &args).await,
+        Command::Sync(args) => sync::run(&connect().await?, &project, &args, dry_run).await,
+        Command::Ls(args) => ls::run(&connect().await?, &args).await,
+        Command::PortForward(args) => project.forward(&connect().await?, args).await,
+        Command::Restart(args) => restart::run(&connect().await?, &project, &args, dry_run).await,
+        Command::Stop(args) => stop::run(&connect().await?, &project, &args, dry_run).await,
+        Command::Start(args) => start::run(&connect().await?, &project, &args, dry_run).await,
+        Command::Kill(args) => kill::run(&connect().await?, &project, &args, dry_run).await,
+        Command::Rm(args) => rm::run(&connect().await?, &project, &args, dry_run).await,
         Command::Top { .. } => Err(CliError::Usage(
             "this command is not supported\nhint: `swarmctl top` shows the CPU and memory of tasks"
                 .to_owned(),
         )),
-        Command::Pull(args) => {
-            Box::pin(pull::run(&connect().await?, &project, &args, dry_run)).await
-        }
+        Command::Pull(args) => pull::run(&connect().await?, &project, &args, dry_run).await,
         Command::Build(args) => {
-            Box::pin(build_command::run(&connect().await?, &project, &args, dry_run)).await
+            build_command::run(&connect().await?, &project, &args, dry_run).await
         }
         Command::Up(args) => match connect().await {
             // Whoever names a cluster wants to know what would change there.
             Err(error) if dry_run && is_remote => Err(error),
-            client => Box::pin(up::run(client, &project, &args, dry_run)).await,
+            client => up::run(client, &project, &args, dry_run).await,
         },
-        Command::Down(args) => {
-            Box::pin(down::run(&connect().await?, &project, &args, dry_run)).await
-        }
-        Command::Status(args) => Box::pin(status::run(&connect().await?, &project, &args)).await,
-        Command::History(args) => Box::pin(history::run(&connect().await?, &project, &args)).await,
-        Command::Rollback(args) => {
-            Box::pin(rollback::run(&connect().await?, &project, &args, dry_run)).await
-        }
+        Command::Down(args) => down::run(&connect().await?, &project, &args, dry_run).await,
+        Command::Status(args) => status::run(&connect().await?, &project, &args).await,
+        Command::History(args) => history::run(&connect().await?, &project, &args).await,
+        Command::Rollback(args) => rollback::run(&connect().await?, &project, &args, dry_run).await,
         Command::Snapshots(args) => {
-            Box::pin(snapshots::run(&connect().await?, &project, &args, dry_run)).await
+            snapshots::run(&connect().await?, &project, &args, dry_run).await
         }
-        Command::Ps(args) => Box::pin(ps::run(&connect().await?, &project, &args)).await,
+        Command::Ps(args) => ps::run(&connect().await?, &project, &args).await,
         Command::Logs { args, services } => {
-            Box::pin(logs::run(&connect().await?, &project, &args, &services)).await
+            logs::run(&connect().await?, &project, &args, &services).await
         }
     }
 }
@@ -349,7 +331,7 @@ impl ProjectArgs {
     /// Fetches the project's services that `wanted` names, or all its services if `wanted` is
     /// empty.
     async fn deployed(&self, client: &Client, wanted: &[String]) -> Result<Deployed> {
-        Box::pin(self.identify(client)).await?.fetch(client, wanted).await
+        self.identify(client).await?.fetch(client, wanted).await
     }
 
     /// Reads the name and the files of the project, without asking the cluster for its services.

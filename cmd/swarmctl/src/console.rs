@@ -44,12 +44,12 @@ enum Command {
 
 /// Runs the command.
 pub(crate) async fn run(selection: &Selection, args: ConsoleArgs) -> Result<()> {
-    let client = &Box::pin(selection.connect()).await?;
+    let client = &selection.connect().await?;
 
     let (attempt, console) = match args.command {
         None => {
             let managers = selection.managers()?;
-            return Box::pin(serve(client, managers, args.port.unwrap_or(0))).await;
+            return serve(client, managers, args.port.unwrap_or(0)).await;
         }
         Some(Command::Unpublish) => ("unpublish the console", None),
         Some(Command::Publish { cert, host }) => {

@@ -112,7 +112,7 @@ async fn print_events(
         Some(text) => Some(Template::parse(&out::listing::unescape(text))?),
     };
 
-    let mut kept = Box::pin(kept_events(client, request, args)).await?;
+    let mut kept = kept_events(client, request, args).await?;
     let tail = if args.until.is_some() { None } else { request.tail };
     let mut stream =
         call(ATTEMPT, client.events().watch(WatchEventsRequest { tail, ..request.clone() }))

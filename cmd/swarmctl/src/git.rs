@@ -99,11 +99,11 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     let mut sources = client.git_sources();
     let request = |stack: &str| pb::GitSourceRequest { stack: stack.to_owned() };
     match command {
-        Command::Add(args) => Box::pin(add(client, args)).await,
-        Command::Update(args) => Box::pin(update(client, args)).await,
-        Command::Ls(args) => Box::pin(show::ls(client, &args)).await,
+        Command::Add(args) => add(client, args).await,
+        Command::Update(args) => update(client, args).await,
+        Command::Ls(args) => show::ls(client, &args).await,
         Command::Status(StackArg { stack }) => show::status(&get(client, &stack).await?),
-        Command::Sync(args) => Box::pin(sync::run(client, &args)).await,
+        Command::Sync(args) => sync::run(client, &args).await,
         Command::Run(args) => Box::pin(for_git::run(client, args)).await,
         Command::Pause(StackArg { stack }) => {
             call("pause the source", sources.pause(request(&stack))).await?;
@@ -139,7 +139,7 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
     for warning in &added.warnings {
         out::note_with_hints(&format!("warning: {warning}"));
     }
-    Box::pin(show_first_check(client, &args.stack)).await
+    show_first_check(client, &args.stack).await
 }
 
 async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
@@ -156,7 +156,7 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
         forgets_host_keys: args.trust_new_host_key,
     };
     call("update the source", client.git_sources().update(request)).await?;
-    Box::pin(show_first_check(client, &args.stack)).await
+    show_first_check(client, &args.stack).await
 }
 
 /// Prints the keys, which the leader has once it has tried the repository.

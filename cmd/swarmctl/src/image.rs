@@ -51,7 +51,7 @@ pub(crate) enum Command {
 /// Runs an `image` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
-        Command::Push(args) => Box::pin(push::run(client, &args)).await,
+        Command::Push(args) => push::run(client, &args).await,
         Command::Ls { list } => ls(client, &list).await,
         Command::Rm { force, images } => rm(client, images, force).await,
         Command::Prune { all } => {

@@ -172,15 +172,15 @@ pub(crate) async fn routes(client: &Client) -> Result<Vec<RouteStatus>> {
 /// Runs an `ingress` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
-        Command::Enable(args) => Box::pin(enable(client, *args)).await,
+        Command::Enable(args) => enable(client, *args).await,
         Command::Disable => {
             let request = DisableIngressRequest {};
             call("disable the ingress", client.ingress().disable(request)).await?;
             out::print("the ingress is disabled")
         }
-        Command::Routes(list) => Box::pin(run_route(client, RouteCommand::Ls(list))).await,
-        Command::Dns(command) => Box::pin(dns::run(client, command)).await,
-        Command::Address(command) => Box::pin(address::run(client, command)).await,
+        Command::Routes(list) => run_route(client, RouteCommand::Ls(list)).await,
+        Command::Dns(command) => dns::run(client, command).await,
+        Command::Address(command) => address::run(client, command).await,
         Command::Status(list) => show(&status(client).await?, &list),
         Command::Ca => match status(client).await?.local_ca.trim_end() {
             "" => Err(CliError::Failed(
@@ -321,13 +321,9 @@ fn counts_tasks(route: &RouteStatus) -> bool {
 /// Runs a `route` subcommand.
 pub(crate) async fn run_route(client: &Client, command: RouteCommand) -> Result<()> {
     match command {
-        RouteCommand::Ls(list) => Box::pin(print_routes(client, list)).await,
-        RouteCommand::History(args) => {
-            Box::pin(crate::history::routes::traffic(client, &args)).await
-        }
-        RouteCommand::Logs(args) => {
-            Box::pin(crate::history::routes::access_log(client, &args)).await
-        }
+        RouteCommand::Ls(list) => print_routes(client, list).await,
+        RouteCommand::History(args) => crate::history::routes::traffic(client, &args).await,
+        RouteCommand::Logs(args) => crate::history::routes::access_log(client, &args).await,
     }
 }
 

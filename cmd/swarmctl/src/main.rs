@@ -49,7 +49,7 @@ use manager_client::{client, error, input, leave, list, out, registry, resolve, 
 async fn main() -> ExitCode {
     let line: Vec<_> = std::env::args_os().collect();
     let cli = cli::Cli::read(&line).unwrap_or_else(|error| error.exit());
-    match cli.run().await {
+    match Box::pin(cli.run()).await {
         Ok(()) => ExitCode::from(error::EXIT_DONE),
         // A closed pipe, as with `| head`, is not an error.
         Err(error) if error.is_closed_output() => ExitCode::from(error::EXIT_DONE),

@@ -30,7 +30,7 @@ pub(crate) struct Given(Option<SetMemberOverrideRequest>);
 impl MemberArgs {
     /// Gives the override if the flag is set. `target` is the name or ID of what `scope` selects.
     pub(crate) async fn give(self, client: &Client, scope: Scope, target: &str) -> Result<Given> {
-        Box::pin(self.give_for_slot(client, scope, target, 0)).await
+        self.give_for_slot(client, scope, target, 0).await
     }
 
     /// Like [`Self::give`], after the command has made its change, which an outage does not stop.
@@ -56,7 +56,7 @@ impl MemberArgs {
         }
 
         let target = match scope {
-            Scope::Service => Box::pin(resolve::service(client, target)).await?.id,
+            Scope::Service => resolve::service(client, target).await?.id,
             _ => target.to_owned(),
         };
         let request =
@@ -94,7 +94,7 @@ impl Given {
 }
 
 async fn send(client: &Client, request: SetMemberOverrideRequest) -> Result<()> {
-    Box::pin(call("apply --ignore-members", client.member_sets().set_override(request))).await?;
+    call("apply --ignore-members", client.member_sets().set_override(request)).await?;
     Ok(())
 }
 
@@ -106,8 +106,7 @@ pub(crate) async fn show_drain_waits(
 ) -> Vec<String> {
     let request = ListDrainWaitsRequest { node_ids: ids.to_vec() };
     // The drain itself reports a cluster that does not answer.
-    let answer =
-        Box::pin(call("list the waits", client.member_sets().list_drain_waits(request))).await;
+    let answer = call("list the waits", client.member_sets().list_drain_waits(request)).await;
     let waits = answer.map_or_else(|_| shown.to_vec(), |answer| answer.waits);
 
     for wait in waits.iter().filter(|wait| !shown.contains(wait)) {

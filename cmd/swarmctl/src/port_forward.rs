@@ -98,7 +98,7 @@ impl Forward {
             };
             let forward = self.clone();
             connections.spawn(async move {
-                match Box::pin(forward.relay(stream)).await {
+                match forward.relay(stream).await {
                     // The local program has closed its connection.
                     Ok(()) | Err(CliError::Output(_)) => {}
                     Err(why) => out::note_with_hints(&format!("warning: {why}")),

@@ -57,8 +57,8 @@ pub(crate) async fn run(connected: Result<Client>, args: &RestoreArgs) -> Result
         ));
     }
 
-    let mut inventory = Box::pin(read_cluster(client, args.project.clone())).await?;
-    let mut errors = Box::pin(find_backups(client, &mut inventory)).await?;
+    let mut inventory = read_cluster(client, args.project.clone()).await?;
+    let mut errors = find_backups(client, &mut inventory).await?;
     if let Some(project) = &args.project
         && !inventory.knows_project()
     {
@@ -118,7 +118,7 @@ async fn find_backups(client: &Client, inventory: &mut Inventory) -> Result<Vec<
     repositories.retain(|repository| inventory.includes(&repository.volume));
 
     let listings = stream::iter(repositories).map(|repository| async move {
-        let listed = Box::pin(list(client, &repository)).await;
+        let listed = list(client, &repository).await;
         (repository, listed)
     });
     let listings: Vec<_> = listings.buffered(LISTINGS_MAX).collect().await;
@@ -151,7 +151,7 @@ async fn search_targets(client: &Client, errors: &mut Vec<CliError>) -> Result<V
 
     let mut found = Vec::new();
     for target in targets.iter().filter(|target| target.confirmed) {
-        match Box::pin(target_volumes::list(client, &target.name)).await {
+        match target_volumes::list(client, &target.name).await {
             Ok(contents) => {
                 let name = &target.name;
                 let incomplete = |gap| format!("the list of target {name} is incomplete: {gap}");

@@ -100,7 +100,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             for stack in &stacks {
                 let removal = Box::pin(::deploy::remove(client, stack, &wait));
                 let lease = ::deploy::release::Lease::new(client, stack, wait.timeout);
-                if let Err(error) = Box::pin(lease.hold(removal)).await {
+                if let Err(error) = lease.hold(removal).await {
                     errors.push(error);
                 }
             }

@@ -146,7 +146,7 @@ fn endpoint(text: &str) -> Result<String, &'static str> {
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     let mut users = client.users();
     match command {
-        Command::Add(args) => Box::pin(add::run(client, args)).await,
+        Command::Add(args) => add::run(client, args).await,
         Command::Ls(args) => ls(client, &args).await,
         Command::Rm { name } => {
             let request = pb::RemoveUserRequest { name: name.clone() };

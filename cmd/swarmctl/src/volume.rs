@@ -100,13 +100,13 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             inspect::print(found, &args)
         }
         Command::Pin(args) => pin(client, args).await,
-        Command::Move(args) => Box::pin(moves::run(client, args)).await,
-        Command::Promote(args) => Box::pin(promote::run(client, args)).await,
-        Command::Replication(command) => Box::pin(replication::run(client, command)).await,
-        Command::Backup(args) => Box::pin(create::run(client, args)).await,
-        Command::Restore(args) => Box::pin(restore::run(client, args)).await,
-        Command::Rm(args) => Box::pin(rm::run(client, &args)).await,
-        Command::Undelete(args) => Box::pin(removed::undelete(client, args)).await,
+        Command::Move(args) => moves::run(client, args).await,
+        Command::Promote(args) => promote::run(client, args).await,
+        Command::Replication(command) => replication::run(client, command).await,
+        Command::Backup(args) => create::run(client, args).await,
+        Command::Restore(args) => restore::run(client, args).await,
+        Command::Rm(args) => rm::run(client, &args).await,
+        Command::Undelete(args) => removed::undelete(client, args).await,
     }
 }
 

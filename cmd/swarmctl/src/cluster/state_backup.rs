@@ -28,7 +28,7 @@ pub(crate) struct BackupArgs {
 /// Backs up the cluster state. An existing file is replaced only by a complete backup.
 pub(super) async fn run(client: &Client, args: BackupArgs) -> Result<()> {
     if let Some(target) = args.target {
-        return Box::pin(crate::volume::backup::create::backup_cluster(client, target)).await;
+        return crate::volume::backup::create::backup_cluster(client, target).await;
     }
     let path = args.file.unwrap_or_else(dated_name);
     let to_stdout = path == Path::new("-");

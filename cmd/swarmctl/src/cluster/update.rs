@@ -119,10 +119,10 @@ pub(crate) struct UpdateArgs {
 /// Fails if a flag is invalid, or the cluster rejects the new settings.
 pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     let Some(port @ UserPort::At(_)) = args.user_port else {
-        return Box::pin(apply(client, args)).await;
+        return apply(client, args).await;
     };
     crate::user::port::require_level(client).await?;
-    Box::pin(apply(client, args)).await?;
+    apply(client, args).await?;
     crate::user::port::wait_until_open(client, port).await;
     Ok(())
 }
@@ -136,10 +136,10 @@ async fn apply(client: &Client, args: &UpdateArgs) -> Result<()> {
     has_new_policy |= set_node_removal(client, args).await?;
     has_new_policy |= set_keep_removed(client, args).await?;
     if let Some(value) = &args.encrypt_traffic {
-        has_new_policy |= Box::pin(super::encryption::set(client, value)).await?;
+        has_new_policy |= super::encryption::set(client, value).await?;
     }
     has_new_policy |= set_reboot_window(client, args).await?;
-    has_new_policy |= Box::pin(args.kept_logs.apply(client)).await?;
+    has_new_policy |= args.kept_logs.apply(client).await?;
     let update =
         async |key: &KeyChange| retry_on_conflict(async || change(client, args, key).await).await;
     if args.autolock != Some(true) {

@@ -70,7 +70,7 @@ pub(super) async fn run(
     args: &BuildArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let host = Box::pin(project.host(client)).await?;
+    let host = project.host(client).await?;
     let mut project = project.load_named(&host, &args.services, !args.with_dependencies)?;
     report::unset(&project, "");
     super::up::set_deployed(client, &mut project).await?;
@@ -87,7 +87,7 @@ pub(super) async fn run(
     let mut builds = Builds::new(true, false, false);
     builds.is_published = args.push;
     if dry_run {
-        return Box::pin(build::preview(Some(client), &mut stack, builds)).await;
+        return build::preview(Some(client), &mut stack, builds).await;
     }
 
     // The push moves tags that a deploy may be reading.
@@ -106,7 +106,7 @@ pub(super) async fn run(
         .await;
         images.finish(result).await
     });
-    let tags = Box::pin(lease.hold(built)).await?;
+    let tags = lease.hold(built).await?;
 
     let is_pushed = |service: &&compose::Service| {
         args.push && service.build.as_ref().is_some_and(|build| build.has_image)

@@ -65,17 +65,17 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &CpArgs) -
         return Err(CliError::Failed("a path must not be empty".to_owned()));
     }
 
-    let tasks = Box::pin(tasks(client, project, service, args)).await?;
+    let tasks = tasks(client, project, service, args).await?;
     let mut containers = tasks.iter().map(|task| Container::new(client, service, task));
     if remote_source.is_some() {
         let first = containers.next().ok_or_else(|| no_container(service))?;
-        return Box::pin(download(&first, path, args)).await;
+        return download(&first, path, args).await;
     }
 
     // Each replica gets the whole archive.
     let spool = (args.source == STREAM).then(spool_stdin).transpose()?;
     for container in containers {
-        Box::pin(upload(&container, path, spool.as_ref(), args)).await?;
+        upload(&container, path, spool.as_ref(), args).await?;
     }
     Ok(())
 }

@@ -48,7 +48,7 @@ pub(super) async fn run(
     args: &DownArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let identified = Box::pin(project.identify(client)).await?;
+    let identified = project.identify(client).await?;
     let name = identified.name.clone();
 
     // The services are listed only after the earlier deploys have ended.
@@ -56,7 +56,7 @@ pub(super) async fn run(
         let deployed = identified.fetch(client, &args.services).await?;
         take_down(client, deployed, args, dry_run).await
     });
-    if dry_run { removal.await } else { Box::pin(with_lease(client, (&name, None), removal)).await }
+    if dry_run { removal.await } else { with_lease(client, (&name, None), removal).await }
 }
 
 async fn take_down(

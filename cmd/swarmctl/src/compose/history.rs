@@ -37,7 +37,7 @@ pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &HistoryAr
     let stack = super::rollback::stack(client, project).await?;
     let mut releases = deploy::release::list(client, &stack).await?;
     if let Some(number) = args.release {
-        return Box::pin(show(client, &stack, &releases, number)).await;
+        return show(client, &stack, &releases, number).await;
     }
 
     releases.reverse();

@@ -46,7 +46,7 @@ pub(super) async fn update(
         };
         service::update_with_consequences(client, &attempt, request).await
     };
-    Box::pin(retry_on_conflict(send)).await
+    retry_on_conflict(send).await
 }
 
 /// Fails unless the cluster has a feature level. `what` names the feature.

@@ -13,7 +13,7 @@ pub(super) async fn run(
     args: &ProjectLogsArgs,
     wanted: &[String],
 ) -> Result<()> {
-    let identified = Box::pin(project.identify(client)).await?;
+    let identified = project.identify(client).await?;
     let stack = identified.name.clone();
     let known =
         identified.project.as_ref().map(compose::Project::service_names).unwrap_or_default();
@@ -39,5 +39,5 @@ pub(super) async fn run(
 
     let selector =
         (!service_ids.is_empty()).then(|| LogSelector { service_ids, ..LogSelector::default() });
-    Box::pin(args.show(client, sources, Target { names, stack, selector, not_found })).await
+    args.show(client, sources, Target { names, stack, selector, not_found }).await
 }

@@ -96,7 +96,7 @@ pub(super) async fn prepare(
         Command::Down(args) if args.is_for_all() => {
             return remove(client, &parent, &name, dry_run).await.map(|()| Prepared::Done);
         }
-        Command::Up(_) if !dry_run => return Box::pin(open(client, project, request)).await,
+        Command::Up(_) if !dry_run => return open(client, project, request).await,
         Command::Up(_) | Command::Config(_) => describe(client, &request).await?,
         _ => match find(client, &parent, &name).await? {
             Some(found) => pb::PreviewStatus { variables_of: found.stack.clone(), ..found },

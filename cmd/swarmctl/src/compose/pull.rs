@@ -55,12 +55,12 @@ pub(super) async fn run(
     args: &PullArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let host = Box::pin(project.host(client)).await?;
+    let host = project.host(client).await?;
     let mut project = project.load_named(&host, &args.services, !args.include_deps)?;
     super::up::set_deployed(client, &mut project).await?;
     let stack = compose::Stack::of(&project, &host).map_err(report::error)?;
     let deployed = deploy::services(client, Some(&stack.name)).await?;
-    let former_images = Box::pin(deploy::former_images(client, &stack)).await?;
+    let former_images = deploy::former_images(client, &stack).await?;
 
     let mut newer = Vec::new();
     let mut errors = Vec::new();
@@ -73,8 +73,7 @@ pub(super) async fn run(
             .and_then(|existing| existing.spec.as_ref());
 
         let former_image = former_images.get(name).map(String::as_str);
-        let text = match Box::pin(look_up(client, service, deployed_spec, former_image, args)).await
-        {
+        let text = match look_up(client, service, deployed_spec, former_image, args).await {
             Ok(Found::Skipped(why)) => format!("skipped, because {why}"),
             Ok(Found::Current) => "is up to date".to_owned(),
             Ok(Found::Newer) => {

@@ -62,7 +62,7 @@ pub(super) async fn run(
 
     if let Some(files) = &mut deployed.project {
         // A restart needs no file of the project, so one that cannot be read must not prevent it.
-        let _only_a_warning = Box::pin(warn_of_edits(client, files, &services)).await;
+        let _only_a_warning = warn_of_edits(client, files, &services).await;
     }
 
     if args.timeout.is_some() && !dry_run {

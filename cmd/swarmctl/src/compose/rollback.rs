@@ -129,10 +129,10 @@ pub(super) async fn run(
     let given = args.members.give_after_change(client, Scope::Stack, &release.stack).await?;
     let subject = Subject::rollback(&release);
     let change = async {
-        let ended = Box::pin(release::follow(client, release, lines, &wait)).await;
+        let ended = release::follow(client, release, lines, &wait).await;
         ended.map(|()| Some(number))
     };
-    let result = Box::pin(report.follow(client, subject, &wait, change)).await;
+    let result = report.follow(client, subject, &wait, change).await;
     given.end(client, wait.detach, result).await
 }
 

@@ -185,7 +185,7 @@ pub(super) async fn run(client: &Client, files: &ProjectArgs, args: &RunArgs) ->
         return Ok(());
     };
 
-    let host = Box::pin(files.host(client)).await?;
+    let host = files.host(client).await?;
     let mut project = files.load_named(&host, std::slice::from_ref(service), args.no_deps)?;
     let dependencies: Vec<_> =
         project.services().filter(|name| name != service).map(str::to_owned).collect();
@@ -197,18 +197,18 @@ pub(super) async fn run(client: &Client, files: &ProjectArgs, args: &RunArgs) ->
     lifecycle::require_level(client, ONE_OFFS, "a one-off command").await?;
 
     let diverted = DivertedOutput::start()?;
-    Box::pin(start_dependencies(client, files, &project, dependencies, args)).await?;
-    let created = Box::pin(create_job(client, project, &host, args, &options)).await?;
+    start_dependencies(client, files, &project, dependencies, args).await?;
+    let created = create_job(client, project, &host, args, &options).await?;
     drop(diverted);
 
     let job = Job::new(client, created.clone(), args.quiet);
     let result = if args.streams.detach {
-        Box::pin(job.detach()).await.and_then(|()| out::print(&options.name))
+        job.detach().await.and_then(|()| out::print(&options.name))
     } else {
-        Box::pin(job.attach(options.takes_input, options.tty)).await
+        job.attach(options.takes_input, options.tty).await
     };
 
-    Box::pin(snapshots::note_for_change(client, &created, args.quiet)).await;
+    snapshots::note_for_change(client, &created, args.quiet).await;
     result
 }
 
@@ -231,7 +231,7 @@ async fn start_dependencies(
     }
 
     let dry_run = false;
-    Box::pin(up::run(Ok(client.clone()), files, &args.up_args(names), dry_run)).await
+    up::run(Ok(client.clone()), files, &args.up_args(names), dry_run).await
 }
 
 async fn create_job(
@@ -252,7 +252,7 @@ async fn create_job(
         images.build(&stack, builds).await?;
         let built = images.built.clone();
         let plan = Plan::prepare_with(client, stack, args.deploy_options(), built).await?;
-        Box::pin(plan.run_once(client, options)).await
+        plan.run_once(client, options).await
     })
     .await;
     images.finish(created).await

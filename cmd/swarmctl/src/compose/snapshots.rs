@@ -49,7 +49,7 @@ pub(super) async fn run(
 ) -> Result<()> {
     let stack = super::rollback::stack(client, project).await?;
     if let Some(Command::Rm { release }) = args.command {
-        return Box::pin(remove(client, &stack, release, dry_run)).await;
+        return remove(client, &stack, release, dry_run).await;
     }
 
     let down_nodes = down_nodes(client).await?;

@@ -127,7 +127,7 @@ impl Start {
                 timeout: self.timeout.map(|all| all.saturating_sub(began.elapsed())),
                 ..WaitArgs::default()
             };
-            Box::pin(wait::converge(client, targets, &wait)).await?;
+            wait::converge(client, targets, &wait).await?;
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ pub(super) struct StatusArgs {
 
 pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &StatusArgs) -> Result<()> {
     let name = project.name(&compose::Host::current())?;
-    let application = Box::pin(web_console::application(client, &name)).await?;
+    let application = web_console::application(client, &name).await?;
     if !application.has_quorum {
         out::note("warning: the cluster has no quorum, so this may be out of date");
     }

@@ -51,7 +51,7 @@ impl ProjectArgs {
     /// Like [`Self::deployed`], for a command that only reads. A user who may not read the stored
     /// variables gets the project by its name, as with `--project-name`.
     pub(super) async fn visible(&self, client: &Client, wanted: &[String]) -> Result<Deployed> {
-        let identified = match Box::pin(self.identify(client)).await {
+        let identified = match self.identify(client).await {
             Err(error) if error.is_forbidden() => {
                 let name = self.name(&Host::current())?;
                 Deployed { name, project: None, services: BTreeMap::new() }

@@ -145,7 +145,7 @@ pub(super) async fn run(
     args: &SyncArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let host = Box::pin(project.host(client)).await?;
+    let host = project.host(client).await?;
     let mut files = project.load(&host, &[], true)?;
     up::set_deployed(client, &mut files).await?;
     report::replace_traefik(client, &mut files, &host).await?;
@@ -159,12 +159,12 @@ pub(super) async fn run(
         dry_run,
     };
     if dry_run {
-        return Box::pin(transfer.run(project)).await;
+        return transfer.run(project).await;
     }
 
     // A deploy would replace the containers, and another transfer the baseline.
     let lease = Lease::new(client, &stack.name, None);
-    Box::pin(lease.hold(Box::pin(transfer.run(project)))).await
+    lease.hold(Box::pin(transfer.run(project))).await
 }
 
 struct Transfer<'a> {
@@ -195,7 +195,7 @@ impl Transfer<'_> {
         let selected = selection.without_databases(&files, &baseline)?;
         let mut compared = Vec::new();
         for copy in &copies {
-            compared.push(Box::pin(self.compare(copy, &selected, &baseline)).await?);
+            compared.push(self.compare(copy, &selected, &baseline).await?);
         }
         self.refuse_conflicts(&compared)?;
 
@@ -204,7 +204,7 @@ impl Transfer<'_> {
             return self.print(&compared, Step::verb);
         }
         for (copy, comparisons) in copies.iter().zip(&compared) {
-            Box::pin(self.send(copy, comparisons)).await?;
+            self.send(copy, comparisons).await?;
         }
         self.print(&compared, Step::verb)?;
 
@@ -228,7 +228,7 @@ impl Transfer<'_> {
 
             if copy.reaches(&file.relative) {
                 reads.push(async move {
-                    let in_volume = Box::pin(copy.read(&file.relative)).await?;
+                    let in_volume = copy.read(&file.relative).await?;
                     let step = Step::of(in_project, sent, in_volume, self.preference);
                     Ok::<_, CliError>(Comparison { file, in_project, in_volume, step })
                 });
@@ -245,7 +245,7 @@ impl Transfer<'_> {
 
         let compared = stream::iter(reads).buffered(READS_MAX).try_collect().await?;
         // The container may have stopped meanwhile, and so have made files look removed.
-        Box::pin(copy.require_visible()).await?;
+        copy.require_visible().await?;
         Ok(compared)
     }
 
@@ -278,7 +278,7 @@ impl Transfer<'_> {
             outgoing.push(Outgoing { file: comparison.file, replaces });
         }
 
-        Box::pin(copy.write(&self.selection.directory, &outgoing)).await
+        copy.write(&self.selection.directory, &outgoing).await
     }
 
     fn refuse_conflicts(&self, compared: &[Vec<Comparison<'_>>]) -> Result<()> {

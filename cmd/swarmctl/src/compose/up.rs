@@ -193,7 +193,7 @@ pub(super) async fn run(
 ) -> Result<()> {
     args.check_supported()?;
     let report = Report::begin(args.quiet_pull || dry_run);
-    let host = Box::pin(host_for(client.as_ref().ok(), project, dry_run)).await?;
+    let host = host_for(client.as_ref().ok(), project, dry_run).await?;
     let project = load(&host, project, args);
 
     // The missing variable may be a stored one, so its error alone would mislead.
@@ -205,7 +205,7 @@ pub(super) async fn run(
     let project = project?;
     let client = match client {
         Ok(client) if !dry_run => client,
-        client => return Box::pin(preview(client, project, &host, args, dry_run)).await,
+        client => return preview(client, project, &host, args, dry_run).await,
     };
     let client = &client;
 
@@ -214,9 +214,9 @@ pub(super) async fn run(
     let lease = Lease::new(client, &name, args.wait().timeout);
     let change = Box::pin(async {
         let names = project.service_names();
-        let mut stack = Box::pin(complete(Some(client), project, &host)).await?;
+        let mut stack = complete(Some(client), project, &host).await?;
         let take_over = if args.take_over {
-            Box::pin(TakeOver::prepare(client, &mut stack, &names)).await?
+            TakeOver::prepare(client, &mut stack, &names).await?
         } else {
             None
         };
@@ -230,7 +230,7 @@ pub(super) async fn run(
         let result = Box::pin(deploy.run(stack, &mut images)).await;
         images.finish(result).await.map(|()| (attached, began))
     });
-    let (attached, began) = Box::pin(lease.hold(change)).await?;
+    let (attached, began) = lease.hold(change).await?;
 
     if args.detach || args.wait || args.no_wait || attached.is_empty() {
         return Ok(());
@@ -266,11 +266,11 @@ impl Deploy<'_> {
     async fn run(self, stack: Stack, images: &mut Images<'_>) -> Result<()> {
         let Self { client, args, lease, report, take_over } = self;
         if let Some(unattended) = &args.unattended {
-            Box::pin(unattended.check_images(client, &stack, args.with_registry_auth)).await?;
+            unattended.check_images(client, &stack, args.with_registry_auth).await?;
         }
         match &args.images_from {
-            Some(source) => Box::pin(images.take_from(&stack, source)).await?,
-            None => Box::pin(images.build(&stack, args.builds(take_over.as_ref()))).await?,
+            Some(source) => images.take_from(&stack, source).await?,
+            None => images.build(&stack, args.builds(take_over.as_ref())).await?,
         }
         lease.acquire().await?;
 
@@ -281,13 +281,13 @@ impl Deploy<'_> {
             take_over.keep_images(&mut plan).await?;
         }
         if let Some(unattended) = &args.unattended {
-            Box::pin(unattended.check_plan(client, &plan)).await?;
+            unattended.check_plan(client, &plan).await?;
             plan.require_release(unattended.rendered());
         }
         warn_of_orphans(&plan, args);
 
         let wait = args.wait();
-        let subject = Box::pin(plan.subject(client)).await;
+        let subject = plan.subject(client).await;
         let change = apply(client, plan, take_over, &wait);
         let given = args.members.give(client, Scope::Stack, &name).await?;
         let result = Box::pin(report.follow(client, subject, &wait, change)).await;
@@ -305,7 +305,7 @@ async fn preview(
     dry_run: bool,
 ) -> Result<()> {
     let names = project.service_names();
-    let mut stack = Box::pin(complete(client.as_ref().ok(), project, host)).await?;
+    let mut stack = complete(client.as_ref().ok(), project, host).await?;
     let client = match client {
         Err(error) if args.take_over || args.images_from.is_some() || !dry_run => {
             return Err(error);
@@ -315,18 +315,12 @@ async fn preview(
     let connected = client.as_ref().ok();
 
     let take_over = match connected {
-        Some(client) if args.take_over => {
-            Box::pin(TakeOver::prepare(client, &mut stack, &names)).await?
-        }
+        Some(client) if args.take_over => TakeOver::prepare(client, &mut stack, &names).await?,
         _ => None,
     };
     match connected.zip(args.images_from.as_deref()) {
-        Some((client, source)) => {
-            Box::pin(images_from::preview(client, &mut stack, source)).await?
-        }
-        None => {
-            Box::pin(build::preview(connected, &mut stack, args.builds(take_over.as_ref()))).await?
-        }
+        Some((client, source)) => images_from::preview(client, &mut stack, source).await?,
+        None => build::preview(connected, &mut stack, args.builds(take_over.as_ref())).await?,
     }
 
     let mut plan = Plan::preview(client.as_ref(), stack, args.options()).await?;
@@ -334,7 +328,7 @@ async fn preview(
         take_over.keep_images(&mut plan).await?;
     }
     if let Some((client, unattended)) = connected.zip(args.unattended.as_ref()) {
-        Box::pin(unattended.warn_of_hold(client, &plan)).await?;
+        unattended.warn_of_hold(client, &plan).await?;
     }
     warn_of_orphans(&plan, args);
 
@@ -350,10 +344,10 @@ async fn apply(
     wait: &WaitArgs,
 ) -> Result<Option<u64>> {
     match take_over {
-        Some(take_over) => Box::pin(take_over.run(plan, wait)).await,
+        Some(take_over) => take_over.run(plan, wait).await,
         None => {
             plan.warn_of_docker_compose(client).await;
-            Box::pin(plan.apply(client, wait)).await
+            plan.apply(client, wait).await
         }
     }
 }
@@ -393,7 +387,7 @@ async fn complete(client: Option<&Client>, mut project: Project, host: &Host) ->
 
     let stack = report::stack(&project, host)?;
     if let Some(client) = client {
-        Box::pin(report::emptied(client, &project, &stack)).await?;
+        report::emptied(client, &project, &stack).await?;
     }
     Ok(stack)
 }
@@ -402,7 +396,7 @@ pub(super) async fn set_deployed(client: &Client, project: &mut Project) -> Resu
     let services = deploy::services(client, Some(&project.name)).await?;
     let specs: Vec<_> = services.iter().flat_map(|service| &service.spec).collect();
     project.set_deployed(&specs, deploy::feature_level(client).await?);
-    Box::pin(deploy::learn_volumes(client, project)).await
+    deploy::learn_volumes(client, project).await
 }
 
 fn warn_of_orphans(plan: &Plan, args: &UpArgs) {

@@ -48,7 +48,7 @@ pub(super) struct Evidence {
 
 pub(super) async fn evidence(client: Result<Client>, with_tasks: bool) -> Evidence {
     let collected = async { collect(&client?, with_tasks).await };
-    let collected = Box::pin(collected).await;
+    let collected = collected.await;
     collected.unwrap_or_else(|error| Evidence {
         daemon_error: Some(reason(&error)),
         is_denied: matches!(

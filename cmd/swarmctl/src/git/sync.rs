@@ -49,7 +49,7 @@ pub(super) async fn run(client: &Client, args: &SyncArgs) -> Result<()> {
         }
     };
     let limit = args.wait_timeout.filter(|limit| !limit.is_zero());
-    let source = Box::pin(super::wait(client, stack, limit, is_over)).await?;
+    let source = super::wait(client, stack, limit, is_over).await?;
 
     match (answer(&source), &source.outage) {
         (Some(attempt), _) => report(args, &attempt),

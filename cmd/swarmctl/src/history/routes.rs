@@ -124,7 +124,7 @@ pub(crate) async fn access_log(client: &Client, args: &AccessLogArgs) -> Result<
         }
     }
 
-    if Box::pin(is_access_log_on(client)).await == Some(false) {
+    if is_access_log_on(client).await == Some(false) {
         out::note("warning: the access log is off");
         out::note("hint: run `swarmctl ingress enable --access-log`");
     }

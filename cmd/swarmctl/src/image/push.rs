@@ -345,7 +345,7 @@ async fn push(
 ) -> Result<CommitImageResponse> {
     let mut wait = Wait::begin().every(RETRY_PAUSE);
     for _ in 1..ATTEMPTS_MAX {
-        match Box::pin(try_push(client, archive, manifest, origin)).await {
+        match try_push(client, archive, manifest, origin).await {
             Err(CliError::Call { code: Code::Aborted | Code::Unavailable, why, .. }) => {
                 out::note(&format!("{}: {why}; retrying", manifest.name))
             }
@@ -353,7 +353,7 @@ async fn push(
         }
         wait.pause().await;
     }
-    Box::pin(try_push(client, archive, manifest, origin)).await
+    try_push(client, archive, manifest, origin).await
 }
 
 /// Tries one push. Uploads and the commit have no timeout, since their time depends on the size.

@@ -67,7 +67,7 @@ pub(crate) struct AddArgs {
 
 pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
-        Command::Add(args) => Box::pin(add(client, args)).await,
+        Command::Add(args) => add(client, args).await,
         Command::Ls(list) => show(&status(client).await?, &list),
         Command::Rm { address } => {
             remove(client, address).await?;

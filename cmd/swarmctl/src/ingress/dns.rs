@@ -86,14 +86,14 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
         require_level(client, "a DNS zone").await?;
     }
     match command {
-        Command::Add(args) => Box::pin(add(client, args)).await,
+        Command::Add(args) => add(client, args).await,
         Command::Ls(list) => show(&status(client).await?, &list),
         Command::Rm { zone } => {
             let request = RemoveDnsZoneRequest { zone: zone.clone() };
             call("remove the zone", client.ingress().remove_dns_zone(request)).await?;
             out::print(&format!("removed the zone {zone}; its records stay as they are"))
         }
-        Command::Adopt { host } => Box::pin(adopt(client, host)).await,
+        Command::Adopt { host } => adopt(client, host).await,
     }
 }
 

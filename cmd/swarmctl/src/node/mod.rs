@@ -113,10 +113,8 @@ pub(crate) async fn run(client: &Client, selection: &Selection, command: Command
         Command::Admit { all, node_ids } => admit(client, AdmitRequest { node_ids, all }).await,
         Command::Update(args) => update::run(client, &args).await,
         Command::Drain(args) => update::drain(client, &args).await,
-        Command::Reboot(args) => {
-            Box::pin(provision::reboot::run(selection, client.clone(), &args)).await
-        }
-        Command::Recover(args) => Box::pin(recover::run(client, &args)).await,
+        Command::Reboot(args) => provision::reboot::run(selection, client.clone(), &args).await,
+        Command::Recover(args) => recover::run(client, &args).await,
         Command::Rm { force, nodes } => {
             let mut errors = Vec::new();
             for name in &nodes {

@@ -146,13 +146,13 @@ impl Planned {
 pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
     let request = args.choices.request(client, lost_node(client, &args.node).await?).await?;
     let mut planned = Planned::ask(client, &args.node, request).await?;
-    Box::pin(planned.search_targets(client, &args.choices)).await?;
+    planned.search_targets(client, &args.choices).await?;
     check_selections(&args.choices, std::slice::from_ref(&planned))?;
 
     let plan = &planned.plan;
     show::plan(plan, args.choices.allow_empty)?;
     if plan.predates_restore {
-        Box::pin(warn_of_unknown(client, &plan.targets)).await;
+        warn_of_unknown(client, &plan.targets).await;
     }
 
     // Abandoning the node marks it as down, which ends the leader's wait for it. That comes before
@@ -167,7 +167,7 @@ pub(super) async fn run(client: &Client, args: &RecoverArgs) -> Result<()> {
     }
 
     let patience = if should_abandon { FAILOVER_TIME } else { Duration::ZERO };
-    let result = Box::pin(carry_out(client, &planned, patience)).await;
+    let result = carry_out(client, &planned, patience).await;
     if planned.recoverable().next().is_some() {
         crate::image::lost::warn(client).await;
     }
@@ -185,7 +185,7 @@ async fn carry_out(client: &Client, planned: &Planned, patience: Duration) -> Re
     let required = plan.groups.len() - skipped.len();
 
     let recovered = recover_all(client, request, planned.recoverable()).await?;
-    let awaiting_failover = Box::pin(not_failed_over(client, &request.node_id, patience)).await?;
+    let awaiting_failover = not_failed_over(client, &request.node_id, patience).await?;
     awaiting_failover.iter().for_each(show::replicated);
     skipped.iter().copied().for_each(show::skipped);
 

@@ -298,7 +298,7 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<()> {
 
     // Move volumes before draining, so that a task can restart on its old node if a move fails.
     if args.move_volumes {
-        Box::pin(crate::volume::moves::evacuate(client, &ids)).await?;
+        crate::volume::moves::evacuate(client, &ids).await?;
     }
 
     crate::volume::warn::before_drain(client, &ids).await;

@@ -76,7 +76,7 @@ pub(crate) async fn send(client: &Client, update: Update) -> Result<api::Service
 /// Tells what has become of the snapshot that an update has caused, after the wait for it.
 pub(crate) async fn note_snapshots(client: &Client, updated: &api::Service, args: &WaitArgs) {
     if !args.detach {
-        Box::pin(snapshots::note_for_change(client, updated, args.quiet)).await;
+        snapshots::note_for_change(client, updated, args.quiet).await;
     }
 }
 

@@ -144,7 +144,7 @@ pub(crate) async fn run(client: &Client, args: &LogsArgs) -> Result<()> {
             resolved => resolved?,
         }
     };
-    Box::pin(kept::show(client, sources, target, args)).await
+    kept::show(client, sources, target, args).await
 }
 
 /// Flags of `compose logs`.
@@ -209,7 +209,7 @@ impl ProjectLogsArgs {
         let hidden = match &target.selector {
             None if !asks_for_past => return Ok(()),
             Some(selector) if common.tail != Tail::All && common.matches_max().is_none() => {
-                Box::pin(replaced::tasks(client, &selector.service_ids)).await?
+                replaced::tasks(client, &selector.service_ids).await?
             }
             _ => BTreeSet::new(),
         };
@@ -226,7 +226,7 @@ impl ProjectLogsArgs {
             details: false,
             target: String::new(),
         };
-        Box::pin(kept::show(client, sources, target, &args)).await
+        kept::show(client, sources, target, &args).await
     }
 }
 

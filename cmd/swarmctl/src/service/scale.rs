@@ -51,7 +51,7 @@ pub(crate) async fn run(client: &Client, args: &ScaleArgs) -> Result<()> {
         errors.push(error);
     } else if !args.wait.detach && !args.wait.quiet {
         for (id, name) in &scaled {
-            Box::pin(manager_client::spread::explain_single_node(client, id, name)).await;
+            manager_client::spread::explain_single_node(client, id, name).await;
         }
     }
     combine_errors(errors)

@@ -77,7 +77,7 @@ pub(crate) struct UpdateArgs {
 /// Updates the service, prints its name and waits for it to converge.
 pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     let image = match &args.image {
-        Some(image) => Some(Box::pin(pin_image(client, args, image)).await?),
+        Some(image) => Some(pin_image(client, args, image).await?),
         None => None,
     };
 

@@ -74,7 +74,7 @@ impl DeployArgs {
         let switches: Vec<_> = switches.map(|(_, flag)| flag.to_owned()).collect();
         let commands = stack.commands(&switches);
         if let Some((client, source)) = client.as_ref().ok().zip(self.images_from.as_deref()) {
-            Box::pin(images_from::preview(client, &mut stack, source)).await?;
+            images_from::preview(client, &mut stack, source).await?;
         }
 
         let options = deploy::Options { pull: Some(Pull::Never), ..self.options() };
@@ -117,18 +117,18 @@ pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
     let change = Box::pin(async {
         if let Some(source) = &args.images_from {
             taken = Built::begin(client, &args.stack).await?;
-            Box::pin(images_from::stage(client, &stack, source, &mut taken)).await?;
+            images_from::stage(client, &stack, source, &mut taken).await?;
         }
 
         let plan = Plan::prepare_with(client, stack, args.options(), taken.clone()).await?;
-        let subject = Box::pin(plan.subject(client)).await;
+        let subject = plan.subject(client).await;
         let change = plan.apply(client, &args.wait);
         let given = args.members.give(client, Scope::Stack, &args.stack).await?;
         let result = Box::pin(report.follow(client, subject, &args.wait, change)).await;
         given.end(client, args.wait.detach, result).await
     });
 
-    let result = Box::pin(with_lease(client, (&args.stack, args.wait.timeout), change)).await;
+    let result = with_lease(client, (&args.stack, args.wait.timeout), change).await;
     if result.is_err() {
         // The failure of the deploy matters more, and a staged image expires by itself.
         let _expires = taken.withdraw(client).await;
@@ -155,7 +155,7 @@ async fn read(client: Option<&Client>, args: &DeployArgs) -> Result<Stack> {
 
     let stack = report::stack(&project, &host)?;
     if let Some(client) = client {
-        Box::pin(report::emptied(client, &project, &stack)).await?;
+        report::emptied(client, &project, &stack).await?;
     }
     Ok(stack)
 }

@@ -71,7 +71,7 @@ pub(super) async fn run(client: &Client, args: AddArgs) -> Result<()> {
     }
     let issue_args = IssueArgs { expires: args.expires, name: user.name };
     out::print(&issue(client, issue_args, false).await?.token)?;
-    Box::pin(port::ensure_open(client)).await;
+    port::ensure_open(client).await;
     Ok(())
 }
 

@@ -95,9 +95,9 @@ impl RepositoryArgs {
 /// Runs a `backup` subcommand.
 pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
-        Command::Create(args) => Box::pin(create::run(client, args)).await,
-        Command::Restore(args) => Box::pin(restore::run(client, args)).await,
-        Command::Target(command) => Box::pin(target::run(client, command)).await,
+        Command::Create(args) => create::run(client, args).await,
+        Command::Restore(args) => restore::run(client, args).await,
+        Command::Target(command) => target::run(client, command).await,
         Command::Status(list) => show::status(client, &list).await,
         Command::Ls { mut volume, repository, list } => {
             if let Some(volume) = &mut volume {
@@ -112,10 +112,10 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
             let snapshots = listed.outcome.unwrap_or_default().snapshots;
             show::snapshots(&snapshots, &listed.origin, &list)
         }
-        Command::Volumes(args) => Box::pin(volumes::run(client, args)).await,
-        Command::Kit(args) => Box::pin(kit::run(client, &args)).await,
-        Command::Verify(args) => Box::pin(verify::run(client, args)).await,
-        Command::Drill { project, detach } => Box::pin(drill::run(client, project, detach)).await,
+        Command::Volumes(args) => volumes::run(client, args).await,
+        Command::Kit(args) => kit::run(client, &args).await,
+        Command::Verify(args) => verify::run(client, args).await,
+        Command::Drill { project, detach } => drill::run(client, project, detach).await,
         Command::Ps(list) => show::operations(client, &list).await,
         Command::Cancel { id } => {
             let (attempt, request) = (format!("cancel {id}"), CancelOperationRequest { id });

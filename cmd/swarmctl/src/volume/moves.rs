@@ -83,9 +83,9 @@ async fn move_and_wait(client: &Client, request: StartOperationRequest) -> Resul
     let kept = done.outcome.unwrap_or_default().previous_volume;
     if !kept.is_empty() {
         out::note(&format!("what node {to} had before is kept in {kept}"));
-        Box::pin(host_paths::note_paths(client, to, &kept)).await;
+        host_paths::note_paths(client, to, &kept).await;
     }
-    Box::pin(host_paths::warn_of_move(client, &done.moved_volumes, from)).await;
+    host_paths::warn_of_move(client, &done.moved_volumes, from).await;
     Ok(())
 }
 

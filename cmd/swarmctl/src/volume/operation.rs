@@ -41,7 +41,7 @@ pub(crate) async fn start_after_backups(
     let note = |running: &OperationStatus| {
         out::note(&format!("waiting for backup {:.12}, which is already running", running.id));
     };
-    Box::pin(operation::start_after_backups(client, attempt, request, note)).await
+    operation::start_after_backups(client, attempt, request, note).await
 }
 
 /// Waits until an operation has succeeded.

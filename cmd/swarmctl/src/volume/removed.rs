@@ -100,7 +100,7 @@ pub(super) async fn undelete(client: &Client, args: UndeleteArgs) -> Result<()> 
 
     let mut errors = Vec::new();
     for (name, id) in args.volumes.iter().zip(&started.operation_ids) {
-        match Box::pin(operation::follow_id(client, &format!("undelete volume {name}"), id)).await {
+        match operation::follow_id(client, &format!("undelete volume {name}"), id).await {
             Ok(done) => {
                 if done.outcome.is_some_and(|outcome| !outcome.previous_volume.is_empty()) {
                     out::note(&format!(

@@ -71,7 +71,7 @@ pub(super) async fn run(client: &Client, args: &RmArgs) -> Result<()> {
                 return give_up(client, argument).await.map(|()| argument.clone());
             }
             let name = names::resolve_path(client, argument).await?;
-            Box::pin(remove(client, &name, args)).await.map(|()| name)
+            remove(client, &name, args).await.map(|()| name)
         };
         match removed.await {
             Ok(name) => out::print(&name)?,
@@ -144,7 +144,7 @@ async fn remove(client: &Client, name: &str, args: &RmArgs) -> Result<()> {
     // The copies on several nodes have much the same notes.
     let mut notes = BTreeSet::new();
     for location in locations.iter().filter(|location| !is_replica(location)) {
-        let note = Box::pin(delete_copy(client, &attempt, name, location, args)).await?;
+        let note = delete_copy(client, &attempt, name, location, args).await?;
         release(location, false).await?;
         if let Some(note) = note.filter(|note| notes.insert(note.clone())) {
             out::note(&note);
@@ -296,7 +296,7 @@ async fn delete_when_unused(
     let mut wait =
         Wait::begin().every(IN_USE_PAUSE_MIN).slowing_to(IN_USE_PAUSE_MAX).at_most(IN_USE_TIME_MAX);
     loop {
-        match Box::pin(delete_patiently(client, attempt, name, at, now)).await? {
+        match delete_patiently(client, attempt, name, at, now).await? {
             Err(refusal) if refusal.is_in_use && !wait.is_over() => {
                 // If this fails or is not allowed, the next refusal names the containers.
                 let _best_effort =

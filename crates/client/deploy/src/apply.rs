@@ -27,9 +27,9 @@ impl Plan {
     pub async fn apply(mut self, client: &Client, wait: &WaitArgs) -> Result<Option<u64>> {
         self.check_renames()?;
 
-        Box::pin(crate::host_paths::record(client, &self.host_paths)).await?;
+        crate::host_paths::record(client, &self.host_paths).await?;
         if !self.host_paths.is_empty() {
-            Box::pin(self.choose_nodes_again(client)).await?;
+            self.choose_nodes_again(client).await?;
         }
         let shows_worst_case = !wait.detach && !wait.quiet;
         let known_worst_case = if shows_worst_case && !self.services.is_empty() {
@@ -38,19 +38,19 @@ impl Plan {
             None
         };
 
-        let new_data = Box::pin(self.find_new_data(client)).await;
-        let not_yet_owned = Box::pin(earlier_backups::warn(client, new_data)).await;
+        let new_data = self.find_new_data(client).await;
+        let not_yet_owned = earlier_backups::warn(client, new_data).await;
 
-        Box::pin(self.create_resources(client)).await?;
-        Box::pin(self.rename_for_old_leader(client, wait)).await?;
-        let release = Box::pin(self.release(client, wait)).await?;
+        self.create_resources(client).await?;
+        self.rename_for_old_leader(client, wait).await?;
+        let release = self.release(client, wait).await?;
         if release.is_none() && self.rendered.is_none() {
-            Box::pin(self.built.accept(client)).await?;
-            Box::pin(self.remove_renamed(client, wait)).await?;
-            Box::pin(self.apply_in_waves(client, wait)).await?;
+            self.built.accept(client).await?;
+            self.remove_renamed(client, wait).await?;
+            self.apply_in_waves(client, wait).await?;
         }
-        Box::pin(self.finish(client)).await;
-        Box::pin(earlier_backups::warn(client, not_yet_owned)).await;
+        self.finish(client).await;
+        earlier_backups::warn(client, not_yet_owned).await;
 
         if shows_worst_case
             && let Some(worst) = worst_case::of(client, &self.stack.name).await
@@ -81,13 +81,12 @@ impl Plan {
             quiet: wait.quiet,
         };
 
-        let nodes = Box::pin(self.nodes(client)).await?;
+        let nodes = self.nodes(client).await?;
         let waves = order::waves(&nodes, !wait.detach);
         let mut not_awaited = BTreeMap::new();
         for (number, wave) in waves.iter().enumerate() {
             for &index in &wave.send {
-                let mut target =
-                    retry_on_conflict(async || Box::pin(self.send(client, index)).await).await?;
+                let mut target = retry_on_conflict(async || self.send(client, index).await).await?;
                 let mut edges = nodes.iter().flat_map(|node| &node.dependencies);
                 target.is_dependency =
                     edges.any(|edge| edge.0 == index && edge.1 != DependencyCondition::Started);
@@ -119,7 +118,7 @@ impl Plan {
     /// Does what follows a deploy, and cannot fail it.
     async fn finish(&self, client: &Client) {
         self.warn_of_image_volumes(client).await;
-        if let Err(why) = Box::pin(self.forget_pulls(client)).await {
+        if let Err(why) = self.forget_pulls(client).await {
             out::note(&format!("warning: {why}"));
         }
         if self.options.dialect == compose::Dialect::Compose
@@ -154,7 +153,7 @@ impl Plan {
             let id = file.ensure_exists(client).await?;
             self.file_ids.insert((file.kind, file.declared.clone()), id);
         }
-        Box::pin(self.store_baselines(client)).await;
+        self.store_baselines(client).await;
         Ok(())
     }
 
@@ -181,7 +180,7 @@ impl Plan {
         let name = &self.stack.services[index].name;
         let before = exact_match(resolve::service(client, name).await, name)?;
         let (action, spec) = self.decide(Some(client), index, before.as_ref()).await?;
-        Box::pin(self.name_image_volumes(client, name, &spec)).await?;
+        self.name_image_volumes(client, name, &spec).await?;
 
         let (verb, service) = match before {
             None => ("created", service::create(client, spec).await?),

@@ -40,7 +40,7 @@ impl Plan {
         for (index, compose::Service { name, image, .. }) in self.stack.services.iter().enumerate()
         {
             let before = self.services.get(name);
-            match Box::pin(self.decide(client, index, before)).await? {
+            match self.decide(client, index, before).await? {
                 (Action::Create, _) => lines.push(format!("+ service {name} ({image})")),
                 (Action::Keep, _) => lines.push(format!("  service {name} (unchanged)")),
                 (Action::Update, spec) => {

@@ -40,7 +40,7 @@ impl Plan {
     /// Returns the volumes with backups that the deploy would create.
     pub(crate) async fn find_new_data(&self, client: &Client) -> Vec<NewVolume> {
         let mut volumes = self.mounts_with_backups();
-        volumes.extend(Box::pin(self.image_volumes_on_target(client)).await);
+        volumes.extend(self.image_volumes_on_target(client).await);
         if volumes.is_empty() {
             return Vec::new();
         }

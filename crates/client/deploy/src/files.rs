@@ -111,7 +111,7 @@ impl File {
             return Ok(found.id.clone());
         }
         let id = match &self.upload {
-            Some(upload) => Box::pin(upload.send(client, &self.new)).await?,
+            Some(upload) => upload.send(client, &self.new).await?,
             None => self.kind.create(client, &self.new).await?,
         };
         out::print(&format!("created {} {}", self.kind.name(), self.new.name))?;

@@ -115,8 +115,8 @@ impl Plan {
             // Specs make the list large. Only a join needs them, to pass over the tasks that a
             // deployer cannot inspect, but that have no anonymous volumes.
             let detail = if must_be_kept { Detail::WithSpecs } else { Detail::Summary };
-            let listed = Box::pin(list_tasks_meant_to_run(client, before, detail)).await?;
-            let tasks = Box::pin(inspect_tasks(client, listed)).await;
+            let listed = list_tasks_meant_to_run(client, before, detail).await?;
+            let tasks = inspect_tasks(client, listed).await;
             if must_be_kept {
                 joining::check(&service.name, next, &tasks)?;
             }
@@ -186,7 +186,7 @@ impl Plan {
         }
 
         for UnnamedVolume { node_id, adoption } in volumes {
-            match Box::pin(adopt(client, &self.stack.name, node_id, adoption)).await {
+            match adopt(client, &self.stack.name, node_id, adoption).await {
                 Ok(()) => {}
                 Err(why) if *must_be_kept => return Err(joining::failed_adoption(service, &why)),
                 Err(why) => out::note(&format!(

@@ -73,15 +73,15 @@ impl Plan {
         client: &Client,
         options: &OneOffOptions,
     ) -> Result<api::Service> {
-        Box::pin(crate::host_paths::record(client, &self.host_paths)).await?;
+        crate::host_paths::record(client, &self.host_paths).await?;
         if !self.host_paths.is_empty() {
-            Box::pin(self.choose_nodes_again(client)).await?;
+            self.choose_nodes_again(client).await?;
         }
 
         let orphans: Vec<_> =
             if self.options.prune { self.orphans().cloned().collect() } else { Vec::new() };
         service::remove_all(client, &orphans, &WaitArgs::default()).await?;
-        Box::pin(self.create_resources(client)).await?;
+        self.create_resources(client).await?;
 
         let name = self.stack.services.first().map_or("", |first| &first.name);
         let deployed = self.services.get(name);
@@ -90,14 +90,14 @@ impl Plan {
         let mut spec = to_job(crate::identity::without_identity(service_spec), options);
 
         let volumes = Volumes::list(client).await?;
-        Box::pin(refuse_second_writer(client, &spec, &volumes)).await?;
+        refuse_second_writer(client, &spec, &volumes).await?;
         let tasks = tasks_of(client, deployed.map(|service| &service.id)).await?;
         follow_data(&mut spec, &volumes, &tasks);
 
         let job = service::create(client, (&spec).into()).await?;
 
         // The job exists, so the command must continue to follow it.
-        if let Err(why) = Box::pin(self.built.accept(client)).await {
+        if let Err(why) = self.built.accept(client).await {
             out::note(&format!("warning: {why}"));
         }
         Ok(job)

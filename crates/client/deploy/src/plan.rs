@@ -146,8 +146,8 @@ impl Plan {
         built: Built,
     ) -> Result<Self> {
         let mut plan = Self { built, ..Self::new(stack, options) };
-        Box::pin(plan.look_up(client)).await?;
-        Box::pin(plan.check(client)).await?;
+        plan.look_up(client).await?;
+        plan.check(client).await?;
         Ok(plan)
     }
 
@@ -163,8 +163,8 @@ impl Plan {
     ) -> Result<Self> {
         let mut plan = Self { is_preview: true, ..Self::new(stack, options) };
         let why = match client {
-            Ok(client) => match Box::pin(plan.look_up(client)).await {
-                Ok(()) => return Box::pin(plan.check(client)).await.map(|()| plan),
+            Ok(client) => match plan.look_up(client).await {
+                Ok(()) => return plan.check(client).await.map(|()| plan),
                 Err(error) if error.is(Refusal::NoManager) && client.remote_url().is_none() => {
                     error.to_string()
                 }
@@ -174,7 +174,7 @@ impl Plan {
         };
         out::note(&format!("checking the files alone: {why}"));
         let mut plan = Self::new(plan.stack, options);
-        Box::pin(plan.attach_seeds(None, &Volumes::default())).await?;
+        plan.attach_seeds(None, &Volumes::default()).await?;
         check::without_cluster(&plan).map(|()| plan)
     }
 
@@ -297,12 +297,12 @@ impl Plan {
 
         if is_compose {
             self.pulled = crate::pulls::pending(client, &self.stack.name).await?;
-            Box::pin(self.attach_seeds(Some(client), &volumes)).await?;
+            self.attach_seeds(Some(client), &volumes).await?;
             self.map_mounts_to_image_volumes(&volumes)?;
         }
 
         // This must still see the services that are about to be replaced.
-        Box::pin(self.find_image_volumes(client)).await?;
+        self.find_image_volumes(client).await?;
         if is_compose {
             self.find_replaced();
         }
@@ -313,9 +313,9 @@ impl Plan {
         if is_compose {
             self.keep_former_images(&volumes);
         }
-        Box::pin(self.refuse_unrunnable(client)).await?;
+        self.refuse_unrunnable(client).await?;
         check::with_cluster(client, self).await?;
-        self.host_paths = Box::pin(host_paths::survey(client, self)).await?;
+        self.host_paths = host_paths::survey(client, self).await?;
         Ok(())
     }
 
@@ -341,7 +341,7 @@ impl Plan {
                 has_build,
                 source: Some(source),
             };
-            let pinned = match Box::pin(self.pin_own_build(client, wanted)).await? {
+            let pinned = match self.pin_own_build(client, wanted).await? {
                 Some(own) => Ok(own),
                 None => pin::image(client, wanted, &args).await,
             };

@@ -118,7 +118,7 @@ impl Plan {
         if feature_level(client).await? < RELEASES {
             return Ok(None);
         }
-        let start = async || Box::pin(self.start(client, wait)).await;
+        let start = async || self.start(client, wait).await;
         let Some((release, steps)) = retry_on_conflict(start).await? else {
             return Ok(None);
         };
@@ -131,7 +131,7 @@ impl Plan {
             pruned.map(|name| Line { service: name.clone(), text: name.clone(), is_change: true });
         let lines = removals.chain(steps.iter().map(Step::line)).collect();
         let number = release.number;
-        Box::pin(follow(client, release, lines, wait)).await?;
+        follow(client, release, lines, wait).await?;
         Ok(Some(number))
     }
 
@@ -142,7 +142,7 @@ impl Plan {
     ) -> Result<Option<(Release, Vec<Step>)>> {
         let pb::ListReleasesResponse { releases: history, settings_checksum } =
             list_with_settings(client, &self.stack.name).await?;
-        let steps = Box::pin(self.steps(client)).await?;
+        let steps = self.steps(client).await?;
         let remove: Vec<_> = self.removed_orphans().cloned().collect();
 
         let is_settled = history.first().is_none_or(|newest| {
@@ -169,7 +169,7 @@ impl Plan {
 
         for step in &steps {
             warn_of_failed_image(step, &history);
-            Box::pin(self.name_image_volumes(client, &step.name, &step.spec)).await?;
+            self.name_image_volumes(client, &step.name, &step.spec).await?;
         }
 
         let mut request = pb::StartReleaseRequest {

@@ -63,7 +63,7 @@ impl Plan {
         let mut rows = Vec::new();
         for (index, service) in self.stack.services.iter().enumerate() {
             let before = self.services.get(&service.name);
-            let decided = Box::pin(self.decide(Some(client), index, before)).await;
+            let decided = self.decide(Some(client), index, before).await;
             let replaced = self.replaced.iter().find(|old| old.name() == service.name);
 
             let mut row = Row::new(&self.stack.name, &service.name, before.or(replaced));
@@ -111,11 +111,11 @@ impl Report {
         let screen = &*self.screen;
         if !may_quote_tasks() {
             screen.stop_holding();
-            return Box::pin(change).await.map(drop);
+            return change.await.map(drop);
         }
 
         let stack = subject.stack.clone();
-        let mut observer = Box::pin(Observer::begin(client, subject)).await;
+        let mut observer = Observer::begin(client, subject).await;
         let is_shown = !self.is_quiet && !wait.detach;
         if is_shown {
             screen.open(observer.names())
@@ -135,7 +135,7 @@ impl Report {
             let _stale = timeout(LOOKUP_TIMEOUT, Box::pin(observer.refresh())).await;
         }
         let failures = match &outcome {
-            Err(error) if !is_interrupted => Box::pin(observer.failures(&error.to_string())).await,
+            Err(error) if !is_interrupted => observer.failures(&error.to_string()).await,
             _ => Vec::new(),
         };
 

@@ -155,7 +155,7 @@ impl Plan {
             let shown = &seed.shown;
             let copy = volumes.copies(name).first().copied();
             if let Some((client, location)) = client.zip(copy)
-                && let Some(path) = Box::pin(self.path_in_place(client, &seed, location)).await
+                && let Some(path) = self.path_in_place(client, &seed, location).await
             {
                 if self.deployed_content(name).is_none() {
                     let node = &location.hostname;
@@ -175,7 +175,7 @@ impl Plan {
             {
                 let is_new_mount = deployed.is_none();
                 let content = deployed.unwrap_or_default();
-                let change = Box::pin(self.change(client, &seed, &content)).await?;
+                let change = self.change(client, &seed, &content).await?;
                 match change.describe(&seed, &location.hostname) {
                     Some(text) => warn(&seed, &text),
                     // The deploy that added the mount has said where the data is.
@@ -188,7 +188,7 @@ impl Plan {
                 }
                 continue;
             }
-            let content = Box::pin(self.new_content(client, &seed)).await?;
+            let content = self.new_content(client, &seed).await?;
             self.each_container(|container| content.add_to(container, name))?;
             if content.secrets.is_empty() {
                 summary.data.push(shown.clone());
@@ -262,7 +262,7 @@ impl Plan {
                 self.in_secrets(client, seed).await
             }
             SeedSize::Bytes(_) => {
-                let ticket = Box::pin(self.store(client, seed)).await?;
+                let ticket = self.store(client, seed).await?;
                 let target = seed::ticket_target(&seed.volume);
                 Ok(Content::archive(0, vec![reference(&ticket, target)]))
             }
@@ -292,7 +292,7 @@ impl Plan {
     async fn attach_copy(&mut self, client: Option<&Client>, seed: &Seed) -> Result<()> {
         seed.size().map_err(|why| unreadable(seed, why))?;
         seed.warnings().iter().for_each(|text| warn(seed, text));
-        let name = Box::pin(self.store(client, seed)).await?;
+        let name = self.store(client, seed).await?;
         let mut content = Content::archive(0, vec![reference(&name, seed::ticket_target(&name))]);
         content.labels.push((PIN_LABEL, false.to_string()));
         self.each_container(|container| {

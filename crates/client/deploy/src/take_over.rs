@@ -133,7 +133,7 @@ impl Plan {
         if self.stack.services.iter().all(|service| self.services.contains_key(&service.name)) {
             return;
         }
-        let (found, _) = Box::pin(search(client, project)).await.unwrap_or_default();
+        let (found, _) = search(client, project).await.unwrap_or_default();
         for one in found.iter().filter(|one| one.is_running()) {
             out::note_with_hints(&format!(
                 "warning: project {project} also runs under Docker Compose on node {}\nhint: \
@@ -157,7 +157,7 @@ impl<'a> TakeOver<'a> {
         names: &BTreeMap<String, String>,
     ) -> Result<Option<Self>> {
         let services: Vec<_> = stack.services.iter().map(|s| s.name.clone()).collect();
-        let (found, failures) = Box::pin(search(client, &stack.name)).await?;
+        let (found, failures) = search(client, &stack.name).await?;
         let deployed = deployed(client, &stack.name, &services).await?;
 
         // A container is replaced if it is stopped and its service is not waiting to be deployed.
@@ -211,7 +211,7 @@ impl<'a> TakeOver<'a> {
             leftovers: Vec::new(),
         };
         take_over.refuse_conversions(stack)?;
-        Box::pin(take_over.check_volumes()).await?;
+        take_over.check_volumes().await?;
 
         let is_adopted =
             |name: &str| take_over.adoptions.iter().any(|adoption| adoption.volume == name);
@@ -306,7 +306,7 @@ impl<'a> TakeOver<'a> {
 
         out::note_with_hints(&format!("swarmctl: {cause}"));
         out::note(&format!("giving project {project} back to Docker Compose"));
-        let outcome = match Box::pin(self.undo(&progress)).await {
+        let outcome = match self.undo(&progress).await {
             Ok(()) => format!("project {project} is back under Docker Compose on node {node}"),
             Err(why) => format!(
                 "project {project} could not be given back to Docker Compose: {why}\nhint: its \
@@ -395,7 +395,7 @@ impl<'a> TakeOver<'a> {
         let mut started = Ok(());
         for old in &self.containers {
             if let Some(policy) = progress.policies.get(&old.id) {
-                started = started.and(Box::pin(self.start_again(old, policy)).await);
+                started = started.and(self.start_again(old, policy).await);
             }
         }
 
@@ -436,7 +436,7 @@ impl<'a> TakeOver<'a> {
         let client = self.node.client;
         let wait = WaitArgs { timeout: Some(STOP_TIMEOUT), ..WaitArgs::default() };
         let names = deployed(client, &self.stack, &self.services).await?;
-        Box::pin(service::remove_all(client, &names, &wait)).await
+        service::remove_all(client, &names, &wait).await
     }
 }
 

@@ -120,7 +120,7 @@ impl Client {
         let addresses: Vec<_> =
             url.split(',').filter_map(|url| https::address(url.trim())).collect();
         if !addresses.is_empty() {
-            return Box::pin(Self::connect_as_user(&url, addresses)).await;
+            return Self::connect_as_user(&url, addresses).await;
         }
 
         let connector = tower::service_fn(move |_| {

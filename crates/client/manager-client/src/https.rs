@@ -86,7 +86,7 @@ pub(crate) async fn dial_first(
         };
         out::note_with_hints(&format!("warning: trying the next manager after {host}: {why}"));
     }
-    Box::pin(dial(last, pinned)).await
+    dial(last, pinned).await
 }
 
 /// Connects to a manager whose certificate is from the CA with this fingerprint.
@@ -114,7 +114,7 @@ pub async fn dial(address: (String, u16), pinned: Sha256) -> io::Result<TlsStrea
     tcp.set_nodelay(true)?;
 
     let name = ServerName::try_from(users::SERVER_NAME).map_err(io::Error::other)?;
-    let connected = Box::pin(TlsConnector::from(Arc::new(config)).connect(name, tcp)).await;
+    let connected = TlsConnector::from(Arc::new(config)).connect(name, tcp).await;
     connected.map_err(|error| match error.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::other(
             "it closed the connection; it must be a manager of a cluster with users",

@@ -58,7 +58,7 @@ pub async fn start_after_backups(
         if let Some(running) = backups.iter().find(|backup| !has_ended(backup)) {
             on_wait(running);
             // The request continues after a failure of that backup, but not without a leader.
-            let ended = Box::pin(follow(client, attempt, running.clone(), |_| {})).await;
+            let ended = follow(client, attempt, running.clone(), |_| {}).await;
             if let Err(error @ CliError::NotConverged(_)) = ended {
                 return Err(error);
             }
@@ -96,7 +96,7 @@ pub async fn list_snapshots(
     };
     let attempt = format!("search target {target}");
     let started = call(&attempt, client.backups().start(request)).await?;
-    Box::pin(follow(client, &attempt, started, |_| {})).await
+    follow(client, &attempt, started, |_| {}).await
 }
 
 /// Waits until an operation has succeeded. `observe` sees each status that is read.

@@ -52,7 +52,7 @@ impl Selection {
         // Do not wait again for a manager that was unreachable a moment ago.
         let recent = config.recent_fallback(host, out::human::now().secs());
         if let Some(other) = recent
-            && let Some(reached) = Box::pin(connect_fallback(other)).await
+            && let Some(reached) = connect_fallback(other).await
         {
             let url = other.login.url();
             out::note(&format!("warning: {host} was unreachable a moment ago; using {url}"));
@@ -82,7 +82,7 @@ impl Selection {
         let may_be_slow = can_fail_over && began.elapsed() >= FAILOVER_TIMEOUT;
 
         for other in others {
-            if let Some(reached) = Box::pin(connect_fallback(other)).await {
+            if let Some(reached) = connect_fallback(other).await {
                 let url = other.login.url();
                 out::note(&format!("warning: {host} is unreachable; using {url}"));
                 remember_failover(host, Some(url));

@@ -293,7 +293,7 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     let is_manager = args.manager || args.witness;
     let settings = resolve::current_cluster(&client).await?;
     let mut seed = describe_seed(&endpoint, &status, settings.vxlanudp_port).await?;
-    Box::pin(seed.read_features(&client)).await;
+    seed.read_features(&client).await;
 
     let machines = inspect_all(args).await?;
     let nodes = list::nodes(&client, Vec::new()).await?;
@@ -332,7 +332,7 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     };
 
     for (machine, steps) in machines.iter().zip(&plans) {
-        let id = Box::pin(join(machine, steps, &seed, &values, is_manager)).await?;
+        let id = join(machine, steps, &seed, &values, is_manager).await?;
         let node = finish(&client, machine, &id, &args.common).await?;
         if args.manager && node.role() != NodeRole::Manager {
             let name = node.name();
@@ -365,9 +365,9 @@ async fn join(
     for step in steps {
         machine.apply(step, &values).await?;
         if *step == Step::CheckPorts && values.is_witness {
-            Box::pin(ports::check_witness(machine, seed, &values)).await?;
+            ports::check_witness(machine, seed, &values).await?;
         } else if *step == Step::CheckPorts {
-            Box::pin(ports::check(machine, seed, &values, is_manager)).await?;
+            ports::check(machine, seed, &values, is_manager).await?;
         }
     }
     Ok(machine.wait(&values).await?.node)

@@ -117,7 +117,7 @@ pub(crate) async fn inspect(selection: &Selection, args: &MachineInspectArgs) ->
     let mut found = Vec::new();
     for name in &args.machines {
         found.push(match Known::find(selection, name).await {
-            Ok(known) => Ok(Box::pin(known.describe(&args.drivers)).await),
+            Ok(known) => Ok(known.describe(&args.drivers).await),
             Err(error) => Err(error),
         });
     }

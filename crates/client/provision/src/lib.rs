@@ -90,25 +90,23 @@ pub enum Command {
 /// Fails if the command does.
 pub async fn run(selection: &Selection, command: Command) -> Result<()> {
     match command {
-        Command::Init(args) => Box::pin(enroll::init(selection, &args)).await,
-        Command::Add(args) => Box::pin(enroll::add(selection, &args)).await,
-        Command::Ls(args) => Box::pin(list::ls(selection, &args)).await,
-        Command::Ssh(args) => Box::pin(list::ssh(selection, &args)).await,
-        Command::Upgrade(args) => Box::pin(upgrade::run(selection, &args)).await,
-        Command::Create(args) => Box::pin(provider::create::run(selection, &args)).await,
-        Command::Scp(args) => Box::pin(inspect::scp(selection, &args)).await,
-        Command::Inspect(args) => Box::pin(inspect::inspect(selection, &args)).await,
-        Command::Start(args) => Box::pin(provider::power::start(selection, &args)).await,
-        Command::Stop(args) => Box::pin(provider::power::stop(selection, &args)).await,
-        Command::Kill(args) => Box::pin(provider::power::kill(selection, &args)).await,
-        Command::Env(args) => Box::pin(environment::env(selection, &args)).await,
-        Command::Active => Box::pin(environment::active(selection)).await,
-        Command::Patch(args) => Box::pin(reboot::patch::run(selection, &args)).await,
-        Command::Ip { machines } => Box::pin(inspect::ip(selection, &machines)).await,
-        Command::Rm(args) if args.destroy => {
-            Box::pin(provider::destroy::run(selection, &args)).await
-        }
-        Command::Rm(args) => Box::pin(remove::run(selection, &args)).await,
+        Command::Init(args) => enroll::init(selection, &args).await,
+        Command::Add(args) => enroll::add(selection, &args).await,
+        Command::Ls(args) => list::ls(selection, &args).await,
+        Command::Ssh(args) => list::ssh(selection, &args).await,
+        Command::Upgrade(args) => upgrade::run(selection, &args).await,
+        Command::Create(args) => provider::create::run(selection, &args).await,
+        Command::Scp(args) => inspect::scp(selection, &args).await,
+        Command::Inspect(args) => inspect::inspect(selection, &args).await,
+        Command::Start(args) => provider::power::start(selection, &args).await,
+        Command::Stop(args) => provider::power::stop(selection, &args).await,
+        Command::Kill(args) => provider::power::kill(selection, &args).await,
+        Command::Env(args) => environment::env(selection, &args).await,
+        Command::Active => environment::active(selection).await,
+        Command::Patch(args) => reboot::patch::run(selection, &args).await,
+        Command::Ip { machines } => inspect::ip(selection, &machines).await,
+        Command::Rm(args) if args.destroy => provider::destroy::run(selection, &args).await,
+        Command::Rm(args) => remove::run(selection, &args).await,
     }
 }
 

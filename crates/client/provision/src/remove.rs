@@ -51,7 +51,7 @@ pub struct RmArgs {
 pub(crate) async fn run(selection: &Selection, args: &RmArgs) -> Result<()> {
     let client = selection.connect().await?;
     let nodes = cluster::named(&client, &args.nodes).await?;
-    Box::pin(remove_all(client, &nodes, args)).await
+    remove_all(client, &nodes, args).await
 }
 
 /// Removes nodes one at a time. All are checked before the first is changed.
@@ -64,9 +64,9 @@ pub(crate) async fn remove_all(client: Client, nodes: &[Node], args: &RmArgs) ->
         check_replication(&client, node, Duration::ZERO, args).await?;
         machines.push(reach(&config, node, args.force).await?);
     }
-    let client = Box::pin(staying_manager(client, &config, &ids)).await?;
+    let client = staying_manager(client, &config, &ids).await?;
     for (node, machine) in nodes.iter().zip(&machines) {
-        Box::pin(remove(&client, node, machine.as_ref(), &ids, args)).await?;
+        remove(&client, node, machine.as_ref(), &ids, args).await?;
     }
     if nodes.iter().any(|node| node.role() == NodeRole::Manager) {
         enroll::warn_if_two_managers(&client).await;
@@ -259,7 +259,7 @@ async fn check_replication(
         return Ok(());
     }
     let words = ["remove", "--abandon-volumes"];
-    Box::pin(wait_until_free(client, node, blocks_removal, limit, words)).await
+    wait_until_free(client, node, blocks_removal, limit, words).await
 }
 
 /// Fails if a volume exists only on this node, or on nodes that leave with it.

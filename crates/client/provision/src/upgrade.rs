@@ -61,7 +61,7 @@ pub(crate) async fn run(selection: &Selection, args: &UpgradeArgs) -> Result<()>
             continue;
         }
 
-        let upgraded = Box::pin(upgrade(&client, node, machine, steps, args)).await;
+        let upgraded = upgrade(&client, node, machine, steps, args).await;
         let remaining: Vec<_> = work[index + 1..].iter().map(|(node, ..)| node.name()).collect();
         if upgraded.is_err() && !remaining.is_empty() {
             out::note(&format!("These nodes were not changed: {}", remaining.join(", ")));
@@ -99,7 +99,7 @@ async fn upgrade(
 ) -> Result<()> {
     if steps.contains(&Step::Restart) && !args.allow_degraded {
         let words = ["upgrade", "--allow-degraded"];
-        Box::pin(wait_until_free(client, node, blocks_restart, REBUILD_TIMEOUT, words)).await?;
+        wait_until_free(client, node, blocks_restart, REBUILD_TIMEOUT, words).await?;
     }
 
     let mut unlock_key = String::new();

@@ -83,7 +83,7 @@ impl<'a> Target<'a> {
             return Ok(());
         };
         let attempt = format!("create {} {}", item.kind, item.name);
-        match Box::pin(self.create(&attempt, change)).await {
+        match self.create(&attempt, change).await {
             Ok(id) => drop(self.ids.insert(item.key(), id.unwrap_or_default())),
             Err(error) if error.is_transient() => return Err(error),
             Err(error) => {

@@ -71,26 +71,26 @@ impl Action {
     ) -> Result<Page> {
         let id = query.get("id");
         match self {
-            Self::Service(action) => Box::pin(action.form(client, snapshot, id)).await,
-            Self::Node(action) => Box::pin(action.form(client, snapshot, id)).await,
-            Self::Volume(action) => Box::pin(action.form(client, snapshot, query)).await,
-            Self::RollBackStack => Box::pin(release::form(client, query)).await,
-            Self::ChangeVariable => Box::pin(variable::form(client, query)).await,
-            Self::SyncStack => Box::pin(git::form(client, id)).await,
-            Self::RecoverNode => Box::pin(recovery::form(client, snapshot, id)).await,
+            Self::Service(action) => action.form(client, snapshot, id).await,
+            Self::Node(action) => action.form(client, snapshot, id).await,
+            Self::Volume(action) => action.form(client, snapshot, query).await,
+            Self::RollBackStack => release::form(client, query).await,
+            Self::ChangeVariable => variable::form(client, query).await,
+            Self::SyncStack => git::form(client, id).await,
+            Self::RecoverNode => recovery::form(client, snapshot, id).await,
         }
     }
 
     /// Performs the action, and redirects to the page that shows its result.
     pub(crate) async fn perform(self, client: &Client, form: &Fields) -> Result<Reply> {
         let next = match self {
-            Self::Service(action) => Box::pin(action.perform(client, form)).await,
-            Self::Node(action) => Box::pin(action.perform(client, form)).await,
-            Self::Volume(action) => Box::pin(action.perform(client, form)).await,
-            Self::RollBackStack => Box::pin(release::perform(client, form)).await,
-            Self::ChangeVariable => Box::pin(variable::perform(client, form)).await,
-            Self::SyncStack => Box::pin(git::perform(client, form)).await,
-            Self::RecoverNode => Box::pin(recovery::perform(client, form)).await,
+            Self::Service(action) => action.perform(client, form).await,
+            Self::Node(action) => action.perform(client, form).await,
+            Self::Volume(action) => action.perform(client, form).await,
+            Self::RollBackStack => release::perform(client, form).await,
+            Self::ChangeVariable => variable::perform(client, form).await,
+            Self::SyncStack => git::perform(client, form).await,
+            Self::RecoverNode => recovery::perform(client, form).await,
         };
         Ok(reply::redirect(&next?))
     }

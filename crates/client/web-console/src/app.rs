@@ -32,7 +32,7 @@ pub(crate) async fn respond(visitor: &Visitor, request: Request<Incoming>) -> Re
         && let Some(action) = Action::at(path)
     {
         match Fields::read(request.into_body()).await {
-            Some(form) => Box::pin(action.perform(&visitor.client, &form)).await,
+            Some(form) => action.perform(&visitor.client, &form).await,
             None => return reply::text(StatusCode::PAYLOAD_TOO_LARGE, "the form is too large"),
         }
     } else if !is_get {
@@ -40,7 +40,7 @@ pub(crate) async fn respond(visitor: &Visitor, request: Request<Incoming>) -> Re
     } else if path == shell::PATH && request.headers().contains_key(header::UPGRADE) {
         return shell::open(visitor, request, &query);
     } else {
-        Box::pin(get(visitor, path, &query)).await
+        get(visitor, path, &query).await
     };
 
     answer.unwrap_or_else(|error| error_reply(visitor, path, is_get, &error))
@@ -126,15 +126,15 @@ async fn get(visitor: &Visitor, path: &str, query: &Fields) -> Result<Reply> {
         return streams::changes(visitor).await;
     }
     if let Some(kind) = path.strip_prefix("/logs/") {
-        return Box::pin(streams::logs(visitor, kind, query)).await;
+        return streams::logs(visitor, kind, query).await;
     }
 
     let client = &visitor.client;
-    let mut snapshot = Box::pin(load::snapshot(client, path, query.get("id"))).await?;
+    let mut snapshot = load::snapshot(client, path, query.get("id")).await?;
     snapshot.account = visitor.account.clone();
     let mut page = match Action::at(path) {
-        Some(action) => Box::pin(action.form(client, &snapshot, query)).await?,
-        None => Box::pin(load::page(client, &mut snapshot, path, query)).await?,
+        Some(action) => action.form(client, &snapshot, query).await?,
+        None => load::page(client, &mut snapshot, path, query).await?,
     };
 
     if !snapshot.status.has_quorum {

@@ -95,7 +95,7 @@ async fn search(managers: &[Endpoint], cluster_id: &str, needs_quorum: bool) -> 
     for manager in managers {
         let manager = manager.clone();
         attempts.spawn(async move {
-            let client = Box::pin(manager.connect()).await.ok()?;
+            let client = manager.connect().await.ok()?;
             let status = probe(&client).await?;
             Some((client, status))
         });

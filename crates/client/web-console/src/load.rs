@@ -175,36 +175,36 @@ pub(crate) async fn page(
     query: &Fields,
 ) -> Result<Page> {
     let id = query.get("id");
-    Box::pin(add_usage_and_events(client, snapshot, path, id)).await?;
+    add_usage_and_events(client, snapshot, path, id).await?;
     if matches!(path, "/" | "/overview" | "/stacks" | "/stack" | "/services" | "/service") {
-        Box::pin(add_health(client, snapshot)).await;
+        add_health(client, snapshot).await;
     }
     if matches!(path, "/" | "/overview" | "/stacks" | "/stack") {
         let stack = if path == "/stack" { id } else { "" };
-        Box::pin(applications::add(client, snapshot, stack)).await;
+        applications::add(client, snapshot, stack).await;
     }
     if matches!(path, "/" | "/overview") {
-        return Box::pin(overview(client, snapshot)).await;
+        return overview(client, snapshot).await;
     }
     let snapshot = &*snapshot;
 
     Ok(match path {
         "/nodes" => cluster::nodes(snapshot),
-        "/node" => Box::pin(node(client, snapshot, id)).await?,
+        "/node" => node(client, snapshot, id).await?,
         "/events" => cluster::events(snapshot, id),
-        "/history" => Box::pin(history::charts(client, snapshot, query)).await?,
-        "/logs" => Box::pin(history::logs(client, query)).await,
+        "/history" => history::charts(client, snapshot, query).await?,
+        "/logs" => history::logs(client, query).await,
         "/stacks" => stacks::list(snapshot, &snapshot.ingress),
-        "/stack" if !id.is_empty() => Box::pin(stack(client, snapshot, id)).await?,
+        "/stack" if !id.is_empty() => stack(client, snapshot, id).await?,
         "/services" => services::list(snapshot),
-        "/service" => Box::pin(service(client, snapshot, id)).await?,
-        "/task" => Box::pin(task(client, snapshot, id)).await?,
+        "/service" => service(client, snapshot, id).await?,
+        "/task" => task(client, snapshot, id).await?,
         shell::PATH => tasks::shell(snapshot.task(id).ok_or_else(|| no_such("task", id))?),
         _ if !snapshot.status.has_quorum => {
             let text = "This page comes from the leader. It returns with the quorum.";
             Page { freshness: Freshness::Live, ..Page::notice("none", "No leader", text) }
         }
-        _ => Box::pin(page_of_leader(client, snapshot, path, query)).await?,
+        _ => page_of_leader(client, snapshot, path, query).await?,
     })
 }
 
@@ -218,15 +218,15 @@ async fn page_of_leader(
     Ok(match path {
         "/networks" => {
             let listing = manager_client::list::networks(client, <_>::default());
-            networks::list(snapshot, Box::pin(listing).await?)
+            networks::list(snapshot, listing.await?)
         }
-        "/volumes" => volumes::list(snapshot, &Box::pin(storage(client, "")).await?),
+        "/volumes" => volumes::list(snapshot, &storage(client, "").await?),
         "/volume" if !id.is_empty() => {
-            let storage = Box::pin(storage(client, id)).await?;
+            let storage = storage(client, id).await?;
             volumes::one(snapshot, id, &storage).ok_or_else(|| no_such("volume", id))?
         }
         "/operation" => operations::one(snapshot, &one_operation(client, id).await?),
-        "/routes" => routes::list(snapshot, &Box::pin(ingress(client)).await?),
+        "/routes" => routes::list(snapshot, &ingress(client).await?),
         "/release" => {
             let number = query.number("number")?;
             let kept = list_releases(client, id).await?;
@@ -304,7 +304,7 @@ pub(crate) async fn compare(
 
 /// Fetches a service with its current and previous specs.
 pub(crate) async fn specs(client: &Client, id: &str) -> Result<api::Service> {
-    Box::pin(manager_client::resolve::service(client, id)).await
+    manager_client::resolve::service(client, id).await
 }
 
 pub(crate) async fn recovery_plan(
@@ -329,7 +329,7 @@ async fn overview(client: &Client, snapshot: &mut Snapshot) -> Result<Page> {
     // The notice follows the problems and the applications.
     let mut alerts = client.alerts();
     let newer = call(READ, alerts.list_newer_images(pb::ListNewerImagesRequest {}));
-    let newer = Box::pin(optional(snapshot, newer)).await.unwrap_or_default();
+    let newer = optional(snapshot, newer).await.unwrap_or_default();
     let is_first = |part: &&Part| matches!(part, Part::Problems(_) | Part::Table(_));
     let index = page.parts.iter().take_while(is_first).count();
     page.parts.splice(index..index, crate::pages::newer_images::remarks(&newer.images));

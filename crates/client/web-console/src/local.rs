@@ -117,7 +117,7 @@ impl Shared {
         match (request.uri().path() == "/login", is_known) {
             (true, true) => reply::redirect("/"),
             (true, false) => self.log_in(request).await.unwrap_or_else(refusal),
-            (false, true) => Box::pin(self.respond(request)).await,
+            (false, true) => self.respond(request).await,
             (false, false) => refusal(),
         }
     }

@@ -121,7 +121,7 @@ async fn answer(manager: Arc<dyn Manager>, request: Request<Incoming>) -> Reply 
         audit(Some(account.name()), &reason);
     }
     account.can_log_out = true;
-    Box::pin(app::respond(&visitor, request)).await
+    app::respond(&visitor, request).await
 }
 
 /// Returns the visitor's IP address from `X-Real-IP`. The header is trusted, because only the

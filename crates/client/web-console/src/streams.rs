@@ -56,7 +56,7 @@ pub(crate) async fn changes(visitor: &Visitor) -> Result<Reply> {
 pub(crate) async fn logs(visitor: &Visitor, kind: &str, query: &Fields) -> Result<Reply> {
     let client = &visitor.client;
     let id = query.get("id");
-    let (selector, names) = Box::pin(select(visitor, kind, id)).await?;
+    let (selector, names) = select(visitor, kind, id).await?;
 
     let search = query.get("search").to_lowercase();
     let tail = if search.is_empty() { TAIL_LINES } else { SEARCHED_LINES };

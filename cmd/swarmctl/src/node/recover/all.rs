@@ -22,7 +22,7 @@ const POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// Shows the plans, and carries them out once the user agrees.
 pub(crate) async fn run(client: &Client, choices: &Choices) -> Result<()> {
-    let mut lost = Box::pin(plan_lost_nodes(client, choices)).await?;
+    let mut lost = plan_lost_nodes(client, choices).await?;
     let Some(targets) = lost.first().map(|planned| planned.plan.targets.clone()) else {
         return Err(CliError::Failed(
             "no node has been missing since a restore of the cluster state\nhint: if the cluster \
@@ -33,7 +33,7 @@ pub(crate) async fn run(client: &Client, choices: &Choices) -> Result<()> {
 
     let mut wait = Wait::begin().every(POLL_PERIOD).at_most(REPORT_TIME);
     for planned in &mut lost {
-        Box::pin(planned.search_targets(client, choices)).await?;
+        planned.search_targets(client, choices).await?;
         while planned.has_problems() && wait.try_again().await {
             planned.ask_again(client).await?;
         }
@@ -41,7 +41,7 @@ pub(crate) async fn run(client: &Client, choices: &Choices) -> Result<()> {
         show::plan(&planned.plan, choices.allow_empty)?;
     }
     check_selections(choices, &lost)?;
-    Box::pin(warn_of_unknown(client, &targets)).await;
+    warn_of_unknown(client, &targets).await;
 
     if !choices.yes {
         let names: Vec<_> = lost.iter().map(|planned| planned.plan.hostname.as_str()).collect();
@@ -57,14 +57,14 @@ pub(crate) async fn run(client: &Client, choices: &Choices) -> Result<()> {
     for planned in &mut lost {
         // The volumes that were restored so far have a say in where these go.
         planned.ask_again(client).await?;
-        match Box::pin(carry_out(client, planned, Duration::ZERO)).await {
+        match carry_out(client, planned, Duration::ZERO).await {
             Err(error @ CliError::NotConverged(_)) => return Err(error),
             result => errors.extend(result.err()),
         }
     }
 
     // Services whose data is missing will not start, so they are not waited for.
-    Box::pin(remaining::report(client, errors.is_empty())).await;
+    remaining::report(client, errors.is_empty()).await;
     combine_errors(errors)
 }
 

@@ -36,7 +36,7 @@ struct Remaining {
 
 /// Prints what remains to be done. With `waits`, the services first get time to start.
 pub(super) async fn report(client: &Client, waits: bool) {
-    match Box::pin(find(client, waits)).await {
+    match find(client, waits).await {
         Ok(remaining) if remaining.is_empty() => out::note("every service runs"),
         Ok(remaining) => {
             for Remaining { what, hint } in remaining {

@@ -110,7 +110,7 @@ pub(super) async fn show(
     if (sources == Sources::Nodes || !common.has_filter())
         && let Some(selector) = selector
     {
-        return Box::pin(super::show(client, sources, selector, args)).await;
+        return super::show(client, sources, selector, args).await;
     }
 
     let request = common.search(pb::HistoryScope { names, stack, ..common.scope()? });
@@ -130,7 +130,7 @@ pub(super) async fn show(
         out::note(&format!("warning: the managers do not keep all logs of {services}"));
         if let Some(selector) = selector {
             drop(stream);
-            return Box::pin(super::show(client, sources, selector, args)).await;
+            return super::show(client, sources, selector, args).await;
         }
     }
 

@@ -60,7 +60,7 @@ pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
         abandoned_node_id: id_of(&args.abandon).await?,
         ..args.repository.request(Kind::Restore, &args.volume)
     };
-    let gaps = Box::pin(inner_volumes::add_to_restore(client, &mut request)).await?;
+    let gaps = inner_volumes::add_to_restore(client, &mut request).await?;
 
     args.members.give_for_slot(client, Scope::Volume, &args.volume, request.slot).await?;
     for volume in &request.other_volumes {
@@ -76,7 +76,7 @@ pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
     }
 
     let name = started.volume.clone();
-    Box::pin(finish_all(client, &args.volume, started)).await?;
+    finish_all(client, &args.volume, started).await?;
     out::print(&name)
 }
 
@@ -109,7 +109,7 @@ async fn finish(client: &Client, source: &str, started: OperationStatus) -> Resu
     if !outcome.previous_volume.is_empty() {
         let kept = outcome.previous_volume;
         out::note(&format!("the previous data is kept in volume {kept}"));
-        Box::pin(crate::volume::host_paths::note_paths(client, &node, &kept)).await;
+        crate::volume::host_paths::note_paths(client, &node, &kept).await;
     }
     Ok(())
 }

@@ -153,7 +153,7 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
                 password: password.unwrap_or_default().into(),
                 settings: Some(settings.changes()?),
             };
-            Box::pin(add(client, request)).await
+            add(client, request).await
         }
         Command::Update { settings, name } => {
             settings.check_level(client).await?;

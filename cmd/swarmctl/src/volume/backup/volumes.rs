@@ -62,7 +62,7 @@ fn row(target: &str, volume: &TargetVolume) -> serde_json::Value {
 }
 
 async fn search(client: &Client, target: &str) -> Result<Contents> {
-    let contents = Box::pin(target_volumes::list(client, target)).await?;
+    let contents = target_volumes::list(client, target).await?;
     if let Some(gap) = &contents.gap {
         out::note(&format!("warning: the list of target {target} is incomplete: {gap}"));
     }

@@ -20,7 +20,7 @@ pub(super) async fn start<F>(
 where
     F: Future<Output = Result<Release>>,
 {
-    match Box::pin(send()).await {
+    match send().await {
         Err(error) if error.is_in_doubt() => {}
         answer => return answer,
     }

@@ -134,7 +134,7 @@ pub(super) async fn find(
         has_ended: state(task) > TaskState::Running,
         output: match state(task) {
             TaskState::Rejected => None,
-            _ => Box::pin(last_lines(client, &task.id)).await,
+            _ => last_lines(client, &task.id).await,
         },
         hint: format!("`swarmctl logs {id}` shows all output of this task"),
         remedy: why.starts_with(UNHEALTHY).then_some(match state(task) {

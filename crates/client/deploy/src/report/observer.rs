@@ -72,7 +72,7 @@ impl<'a> Observer<'a> {
             }
         };
 
-        if let Some(release) = Box::pin(find_release(client, &stack, data_rollback)).await {
+        if let Some(release) = find_release(client, &stack, data_rollback).await {
             mark_rows_awaiting_data(&mut rows, &release);
         }
 
@@ -154,7 +154,7 @@ impl<'a> Observer<'a> {
         let data_rollback = self.data_rollback;
         Box::pin(async move {
             Wait::begin().every(SEARCH_PAUSE).pause().await;
-            Box::pin(list(client, &stack, data_rollback)).await
+            list(client, &stack, data_rollback).await
         })
     }
 
@@ -200,7 +200,7 @@ impl<'a> Observer<'a> {
 
     /// Reads all services once more, because the change may have ended before their last reports.
     pub(super) async fn refresh(&mut self) {
-        let found = Box::pin(list(self.client, &self.stack, self.data_rollback)).await;
+        let found = list(self.client, &self.stack, self.data_rollback).await;
         self.update_services(found);
 
         let client = self.client;
@@ -292,7 +292,7 @@ impl<'a> Observer<'a> {
 async fn list(client: &Client, stack: &str, data_rollback: Option<u64>) -> Listing {
     Listing {
         services: services(client, Some(stack)).await.unwrap_or_default(),
-        data_rollback: Box::pin(find_release(client, stack, data_rollback)).await,
+        data_rollback: find_release(client, stack, data_rollback).await,
     }
 }
 

@@ -53,7 +53,7 @@ async fn check(client: &Client, name: &str, service: &Service) -> Vec<String> {
     if ports.is_empty() {
         return Vec::new();
     }
-    let Some(task) = Box::pin(running_task(client, service)).await else {
+    let Some(task) = running_task(client, service).await else {
         return Vec::new();
     };
 
@@ -94,7 +94,7 @@ async fn running_task(client: &Client, service: &Service) -> Option<String> {
 async fn lasting_silence(client: &Client, task: &str, port: u32) -> Option<Silence> {
     let mut wait = Wait::begin().every(RETRY_PAUSE).at_most(PATIENCE);
     loop {
-        let silence = Box::pin(connect(client, task, port)).await?;
+        let silence = connect(client, task, port).await?;
         if !wait.try_again().await {
             return Some(silence);
         }

@@ -39,7 +39,7 @@ pub(super) async fn addresses(client: &Client, rows: &[Row]) -> Vec<Address> {
     let ingress = if routes.is_empty() {
         Ingress::default()
     } else {
-        Box::pin(read_ingress(client)).await.unwrap_or_default()
+        read_ingress(client).await.unwrap_or_default()
     };
 
     let mut addresses: Vec<_> = routes.iter().map(|route| route.to_address(&ingress)).collect();

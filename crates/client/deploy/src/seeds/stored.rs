@@ -178,7 +178,7 @@ impl Upload {
                 commit(client, &self.seed, blob).await.map(|()| created)
             };
 
-            match Box::pin(attempt).await {
+            match attempt.await {
                 Err(CliError::Call {
                     code: Code::Aborted | Code::Unavailable | Code::NotFound,
                     why,
@@ -257,7 +257,7 @@ async fn send_chunks(
 
 async fn commit(client: &Client, seed: &Seed, blob: Blob) -> Result<()> {
     let mut store = client.image_store();
-    let committed = Box::pin(store.commit_content(ImageBlob::from(blob))).await;
+    let committed = store.commit_content(ImageBlob::from(blob)).await;
     let failed = |status| CliError::call(&describe_attempt(seed), &map_transport_error(status));
     let warning = committed.map_err(failed)?.into_inner().warning;
     if !warning.is_empty() {

@@ -120,7 +120,7 @@ impl TakeOver<'_> {
             let image = match predecessor(&self.containers, self.name_in_files(service), &peers) {
                 Some(old) => {
                     let with_login = plan.options.with_registry_auth;
-                    Box::pin(self.image_for(service, old, planned, with_login)).await?
+                    self.image_for(service, old, planned, with_login).await?
                 }
                 None => planned.to_owned(),
             };

@@ -64,7 +64,7 @@ struct Listing {
 /// Fails if the snapshots of a known inner volume cannot be listed, or if the user must choose one.
 pub async fn add_to_restore(client: &Client, request: &mut StartOperationRequest) -> Result<Gaps> {
     let listed = list_volumes(client).await?;
-    let gaps = Box::pin(add_listed(client, request, &listed)).await?;
+    let gaps = add_listed(client, request, &listed).await?;
 
     let mut undescribed = undescribed_neighbors(&listed, &request.volume);
     undescribed.retain(|name| !request.other_volumes.contains(name));
@@ -210,7 +210,7 @@ async fn list(client: &Client, volume: &str, slot: u64, target: &str) -> Result<
     let attempt = format!("list the backups of volume {volume}");
     let started = call(&attempt, client.backups().start(request)).await?;
     let OperationStatus { target, origin, outcome, .. } =
-        Box::pin(follow(client, &attempt, started, |_| {})).await?;
+        follow(client, &attempt, started, |_| {}).await?;
 
     let snapshots = OperationOutcome::from(outcome.unwrap_or_default()).snapshots;
     Ok(Listing { target, origin, snapshots })

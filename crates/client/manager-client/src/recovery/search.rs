@@ -111,7 +111,7 @@ impl Search {
             if self.failures.iter().any(|(failed, _)| failed == target) {
                 continue;
             }
-            match Box::pin(list(client, target, volume, slot)).await {
+            match list(client, target, volume, slot).await {
                 Ok(listing) => listings.push(listing),
                 Err(error) if error.to_string().contains(NO_REPOSITORY) => {}
                 Err(error) => self.failures.push((target.clone(), error)),

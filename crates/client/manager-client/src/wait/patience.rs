@@ -154,7 +154,7 @@ impl Wait {
         loop {
             let asked_at = Instant::now();
             // A box keeps the futures of the callers small.
-            match Box::pin(call()).await {
+            match call().await {
                 Ok(answer) => {
                     self.answer_time = asked_at.elapsed();
                     self.note_answer();

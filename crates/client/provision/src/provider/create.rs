@@ -79,7 +79,7 @@ pub(crate) async fn run(selection: &Selection, args: &CreateArgs) -> Result<()> 
         }
     }
 
-    let new_context = Box::pin(choose_cluster(selection, args, &records)).await?;
+    let new_context = choose_cluster(selection, args, &records).await?;
     for record in &records {
         args.drivers.call(record, "check").await?;
     }
@@ -90,18 +90,18 @@ pub(crate) async fn run(selection: &Selection, args: &CreateArgs) -> Result<()> 
 
     // All machines boot while the first is being set up.
     for record in &mut records {
-        Box::pin(create(&args.drivers, record)).await?;
+        create(&args.drivers, record).await?;
     }
     let mut logins = Vec::new();
     for record in &mut records {
-        logins.push(Box::pin(power::switch_on(&args.drivers, record)).await?);
+        logins.push(power::switch_on(&args.drivers, record).await?);
     }
     for record in &mut records {
         record.contents = Contents::Used;
         record.save()?;
     }
 
-    Box::pin(enroll_all(selection, args, new_context, logins)).await
+    enroll_all(selection, args, new_context, logins).await
 }
 
 /// Returns the record of an earlier attempt, or a new one.
@@ -231,7 +231,7 @@ async fn enroll_all(
             restore: RestoreArgs::default(),
             login: logins.remove(0),
         };
-        Box::pin(enroll::init(selection, &init)).await?;
+        enroll::init(selection, &init).await?;
         target = &new_cluster;
     }
 
@@ -244,5 +244,5 @@ async fn enroll_all(
         common: args.common.clone(),
         logins,
     };
-    Box::pin(enroll::add(target, &add)).await
+    enroll::add(target, &add).await
 }

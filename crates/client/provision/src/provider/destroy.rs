@@ -26,16 +26,15 @@ pub(crate) async fn run(selection: &Selection, args: &RmArgs) -> Result<()> {
     let _locks = locks.collect::<Result<Vec<_>>>()?;
 
     // A new machine can be destroyed without the cluster, and the others are then asked themselves.
-    let client =
-        if selection.has_cluster()? { Box::pin(selection.connect()).await.ok() } else { None };
+    let client = if selection.has_cluster()? { selection.connect().await.ok() } else { None };
     let mut nodes = Vec::new();
     for record in &mut records {
-        nodes.extend(Box::pin(examine(client.as_ref(), record, args)).await?);
+        nodes.extend(examine(client.as_ref(), record, args).await?);
     }
 
     match client {
         Some(client) if !nodes.is_empty() => {
-            Box::pin(release_nodes(client, &nodes, &records, args)).await?;
+            release_nodes(client, &nodes, &records, args).await?;
         }
         _ => confirm(&records, args)?,
     }
@@ -45,7 +44,7 @@ pub(crate) async fn run(selection: &Selection, args: &RmArgs) -> Result<()> {
         record.save()?;
     }
     for record in &mut records {
-        Box::pin(destroy(record, args)).await?;
+        destroy(record, args).await?;
     }
     Ok(())
 }
@@ -72,7 +71,7 @@ async fn examine(
         }
     }
     if !is_absent && !is_disposable {
-        Box::pin(check_unused(record)).await?;
+        check_unused(record).await?;
     }
     Ok(None)
 }
@@ -140,7 +139,7 @@ async fn release_nodes(
     if is_whole_cluster {
         check().await
     } else {
-        Box::pin(remove::remove_all(client.clone(), nodes, args)).await
+        remove::remove_all(client.clone(), nodes, args).await
     }
 }
 

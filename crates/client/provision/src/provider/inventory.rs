@@ -109,7 +109,7 @@ pub(crate) async fn named(selection: &Selection, names: &[String]) -> Result<Vec
     for name in names {
         let mut found = all.iter().find(|record| record.name == *name).cloned();
         if found.is_none() && selection.has_cluster()? {
-            let client = Box::pin(selection.connect()).await?;
+            let client = selection.connect().await?;
             found = of_node(&cluster::find(&client, name).await?.id)?;
         }
 

@@ -66,20 +66,20 @@ pub(crate) async fn start(selection: &Selection, args: &StartArgs) -> Result<()>
     // The context's own manager may be among these machines. Once it runs, it takes the connection,
     // although it may be locked or still starting. Until then, another manager answers.
     let running_manager = if records.iter().any(|record| record.is_drained_by_stop) {
-        Box::pin(selection.connect()).await.ok()
+        selection.connect().await.ok()
     } else {
         None
     };
 
     for record in &mut records {
-        Box::pin(switch_on(&args.drivers, record)).await?;
+        switch_on(&args.drivers, record).await?;
         record.report("running");
     }
 
     for record in records.iter_mut().filter(|record| record.is_drained_by_stop) {
         let client = match &running_manager {
             Some(client) => client.clone(),
-            None => Box::pin(selection.connect()).await?,
+            None => selection.connect().await?,
         };
         let (Some(node), Some(login)) = (node_of(&client, record).await?, &record.login) else {
             continue;
@@ -102,10 +102,10 @@ pub(crate) async fn start(selection: &Selection, args: &StartArgs) -> Result<()>
 
 /// Drains machines and shuts them down.
 pub(crate) async fn stop(selection: &Selection, args: &StopArgs) -> Result<()> {
-    let mut running = Box::pin(running_among(selection, &args.drivers, &args.machines)).await?;
+    let mut running = running_among(selection, &args.drivers, &args.machines).await?;
     if !args.force && running.iter().any(|record| record.contents != inventory::Contents::New) {
-        let client = Box::pin(selection.connect()).await?;
-        Box::pin(drain_all(&client, &mut running)).await?;
+        let client = selection.connect().await?;
+        drain_all(&client, &mut running).await?;
     }
     for record in &mut running {
         record.report("shut down");
@@ -118,7 +118,7 @@ pub(crate) async fn stop(selection: &Selection, args: &StopArgs) -> Result<()> {
 
 /// Cuts the power of machines. It does not ask the cluster, which may be what hangs.
 pub(crate) async fn kill(selection: &Selection, args: &KillArgs) -> Result<()> {
-    let mut running = Box::pin(running_among(selection, &args.drivers, &args.machines)).await?;
+    let mut running = running_among(selection, &args.drivers, &args.machines).await?;
     for record in &running {
         args.drivers.call(record, "kill").await?;
     }
@@ -172,13 +172,13 @@ async fn drain_all(client: &Client, records: &mut [Record]) -> Result<()> {
 
     for (record, node) in records.iter_mut().zip(&nodes) {
         let words = ["stop", "--force"];
-        Box::pin(wait_until_free(client, node, blocks_removal, Duration::ZERO, words)).await?;
+        wait_until_free(client, node, blocks_removal, Duration::ZERO, words).await?;
         let availability = node.spec.as_ref().map(NodeSpec::availability);
         record.is_drained_by_stop |= availability == Some(Availability::Active);
         record.save()?;
 
         record.report(&format!("drain node {}", node.name()));
-        Box::pin(remove::drain(client, node, DRAIN_TIMEOUT, false)).await?;
+        remove::drain(client, node, DRAIN_TIMEOUT, false).await?;
     }
     Ok(())
 }

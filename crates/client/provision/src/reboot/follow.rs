@@ -106,7 +106,7 @@ impl<'a> Follower<'a> {
             last_error = error;
 
             wait.pause().await;
-            if let Ok(client) = Box::pin(self.selection.connect()).await {
+            if let Ok(client) = self.selection.connect().await {
                 self.client = client;
             }
         }

@@ -83,7 +83,7 @@ pub(crate) async fn run(selection: &Selection, args: &PatchArgs) -> Result<()> {
     }
 
     for target in &targets {
-        Box::pin(target.patch(selection, options)).await?;
+        target.patch(selection, options).await?;
     }
     super::check_none_skipped(&plan, "patch")
 }
@@ -109,7 +109,7 @@ impl Target {
             return Ok(());
         }
 
-        let client = Box::pin(selection.connect()).await?;
+        let client = selection.connect().await?;
         let request = pb::RebootRequest {
             node_ids: vec![self.node_id.clone()],
             all: false,
@@ -118,7 +118,7 @@ impl Target {
         };
         let started = call("queue the node", client.reboots().start(request)).await?;
         let mut follower = Follower::new(selection, client, &started);
-        Box::pin(wait_for_turn(&mut follower)).await?;
+        wait_for_turn(&mut follower).await?;
 
         // The upgrade itself may restart the daemon, and so lock the manager that we report to.
         tokio::select! {
@@ -171,7 +171,7 @@ async fn take_turn(machine: Machine, follower: &mut Follower<'_>) -> Result<()> 
     };
     let reported = follower.report_patch(progress).await;
     upgraded.and(reported)?;
-    Box::pin(follower.until_done()).await
+    follower.until_done().await
 }
 
 async fn keep_turn(follower: &mut Follower<'_>) -> Infallible {

@@ -57,7 +57,7 @@ impl NodeAction {
         let attempt = format!("{} it", self.words()[0].to_lowercase());
         let id = form.get("id");
         let index = form.number("version")?;
-        let node = Box::pin(manager_client::resolve::node(client, id)).await?;
+        let node = manager_client::resolve::node(client, id).await?;
         let mut spec = node.spec.unwrap_or_default();
         spec.set_availability(match self {
             Self::Drain => Availability::Drain,

@@ -72,7 +72,7 @@ pub(super) async fn perform(client: &Client, form: &Fields) -> Result<String> {
         allow_empty: !form.get("allow_empty").is_empty(),
         ..<_>::default()
     };
-    let plan = Box::pin(complete_plan(client, &mut request)).await?;
+    let plan = complete_plan(client, &mut request).await?;
 
     let (possible, blocked): (Vec<_>, Vec<_>) =
         plan.groups.into_iter().partition(|group| group.problem.is_empty());
@@ -110,7 +110,7 @@ async fn complete_plan(
     request: &mut pb::RecoveryRequest,
 ) -> Result<pb::RecoveryPlan> {
     let plan = recovery_plan(client, request).await?;
-    let search = Box::pin(recovery::search_backups(client, &plan, &[])).await;
+    let search = recovery::search_backups(client, &plan, &[]).await;
     if let Some((target, error)) = search.failures.first()
         && request.allow_empty
     {
@@ -135,7 +135,7 @@ async fn finish(
 ) -> Result<()> {
     while !restores.is_empty() {
         for restore in restores {
-            Box::pin(operation::follow(&client, "restore", restore, |_| {})).await?;
+            operation::follow(&client, "restore", restore, |_| {}).await?;
         }
         restores = recovery::advance(&client, &request).await?;
     }

@@ -92,8 +92,8 @@ impl ServiceAction {
             };
             call(&attempt, client.scaling().promote(request)).await?;
         } else {
-            let request = Box::pin(self.update(client, form)).await?;
-            Box::pin(manager_client::service::update(client, &attempt, request)).await?;
+            let request = self.update(client, form).await?;
+            manager_client::service::update(client, &attempt, request).await?;
         }
         Ok(path("service", id))
     }

@@ -105,7 +105,7 @@ impl VolumeAction {
             }
         };
         request.set_kind(kind);
-        Box::pin(add_inner_volumes(client, &mut request)).await?;
+        add_inner_volumes(client, &mut request).await?;
 
         let started = call(attempt, client.backups().start(request)).await?;
         Ok(path("operation", &started.id))

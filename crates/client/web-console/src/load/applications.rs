@@ -33,14 +33,14 @@ pub(super) async fn add(client: &Client, snapshot: &mut Snapshot, stack: &str) {
 /// # Errors
 /// Fails if there is no such project, or a request fails.
 pub async fn application(client: &Client, stack: &str) -> Result<Application> {
-    let mut known = Box::pin(snapshot(client, "/stack", stack)).await?;
+    let mut known = snapshot(client, "/stack", stack).await?;
     let mut alerts = client.alerts();
     let listed = call("list the problems", alerts.list_problems(ListProblemsRequest {})).await?;
 
     let mut worst_case = None;
     if known.status.has_quorum {
-        known.ingress = unless_too_old(Box::pin(ingress(client)).await)?;
-        known.storage = Some(unless_too_old(Box::pin(storage(client, "")).await)?);
+        known.ingress = unless_too_old(ingress(client).await)?;
+        known.storage = Some(unless_too_old(storage(client, "").await)?);
         known.git_sources = unless_too_old(git_sources(client, "").await)?;
         worst_case = worst_case::of(client, stack).await;
     }
