@@ -10,6 +10,7 @@ fn stage(world: &mut World, who: &Principal, project: &str, name: &str) -> Resul
 
 fn copy_to_blog(world: &mut World, who: &Principal, reference: &str) -> Result<String> {
     let request = pb::CopyBuildRequest {
+        checkout: String::new(),
         project: "blog".to_owned(),
         name: "blog-web".to_owned(),
         source_project: "shop".to_owned(),
