@@ -39,7 +39,6 @@ pub(super) struct ChangedFiles {
 impl ChangedFiles {
     /// Compares the checkout of a Git source with its baseline. Without one, nothing has changed.
     pub(super) fn find(project: &Project, stack: &Stack) -> Self {
-        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         match variable("SWARMCTL_REPOSITORY").zip(variable("SWARMCTL_GIT_BASELINE")) {
             Some((root, baseline)) => Diff::of(root.into(), baseline).apply_to(project, stack),
             None => Self::default(),
@@ -60,8 +59,13 @@ impl ChangedFiles {
 
         let planned = plan.planned_images()?;
         let deployed = deploy::services(client, None).await?;
+        let commit = variable("GIT_COMMIT");
         for Edit { name, cause } in &self.builds {
             let Some(image) = planned.get(name) else { continue };
+            if commit.as_ref().is_some_and(|commit| is_named_after(image, commit)) {
+                continue;
+            }
+
             // The stack may run an older digest of the tag than a new preview gets.
             let has_image = |other: &wire::api::Service| {
                 let running = image_of(other.spec.as_ref());
@@ -92,6 +96,16 @@ impl ChangedFiles {
         let text = hints.iter().fold(causes.join("; "), |text, hint| text + "\nhint: " + hint);
         Ok(Some(text).filter(|text| !text.is_empty()))
     }
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Whether an image is that of a commit. A service already has it after an attempt that has failed
+/// without a rollback, or was interrupted, and neither moves the baseline.
+fn is_named_after(image: &str, commit: &str) -> bool {
+    short_name(image).contains(commit)
 }
 
 /// The difference between the checkout and its baseline.
@@ -172,4 +186,20 @@ fn git(root: &Path, args: &[&str]) -> Option<Vec<u8>> {
     let done =
         Command::new("git").args(args).current_dir(root).stdin(Stdio::null()).output().ok()?;
     done.status.success().then_some(done.stdout)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_name_of_an_image_says_that_it_is_of_a_commit() {
+        let commit = "ab".repeat(32);
+        let other = "cd".repeat(32);
+
+        assert!(is_named_after(&format!("example.com/web:{commit}@sha256:{other}"), &commit));
+        assert!(is_named_after(&format!("web:sha-{commit}"), &commit));
+        assert!(!is_named_after(&format!("web:{other}@sha256:{commit}"), &commit));
+        assert!(!is_named_after("web", &commit));
+    }
 }
