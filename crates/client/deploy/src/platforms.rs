@@ -162,19 +162,19 @@ fn needs_platform_check(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> boo
         .annotations
         .as_ref()
         .is_some_and(|annotations| annotations.labels.contains_key(compose::PLATFORM_LABEL));
+    let keeps_nodes = |before: &ServiceSpec| {
+        platforms_in(before) == platforms_in(spec) && constraints_in(before) == constraints_in(spec)
+    };
     let may_have_no_task = match &spec.mode {
         Some(Mode::Replicated(replicated)) => replicated.replicas == 0,
         // A stack may have one global service for each platform that the cluster could get.
-        Some(Mode::Global(_)) => names_platform && before.is_none(),
+        Some(Mode::Global(_)) => names_platform && before.is_none_or(keeps_nodes),
         _ => false,
     };
 
     let image = |spec| container(spec).map(|container| &container.image);
-    let is_unchanged = before.is_some_and(|before| {
-        image(before) == image(spec)
-            && platforms_in(before) == platforms_in(spec)
-            && constraints_in(before) == constraints_in(spec)
-    });
+    let is_unchanged =
+        before.is_some_and(|before| image(before) == image(spec) && keeps_nodes(before));
     !(platforms_in(spec).is_empty() || may_have_no_task || is_unchanged)
 }
 

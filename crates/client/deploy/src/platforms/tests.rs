@@ -112,3 +112,22 @@ fn a_service_that_stays_as_it_is_does_not_stop_a_deploy() {
     assert!(needs_platform_check(&spec, Some(&service("amd64", ""))));
     assert!(!needs_platform_check(&spec, Some(&spec)));
 }
+
+#[test]
+fn a_global_service_for_a_platform_without_nodes_can_get_a_new_image() {
+    let global = |architecture: &str, image: &str| {
+        let mut spec = service(architecture, "");
+        spec.mode = Some(Mode::Global(api::GlobalService::default()));
+        let labels = &mut spec.annotations.get_or_insert_default().labels;
+        labels.insert(compose::PLATFORM_LABEL.to_owned(), format!("linux/{architecture}"));
+
+        let container = api::ContainerSpec { image: image.to_owned(), ..Default::default() };
+        spec.task.get_or_insert_default().runtime = Some(Runtime::Container(container));
+        spec
+    };
+
+    let new = global("s390x", "agent:2");
+    assert!(!needs_platform_check(&new, None));
+    assert!(!needs_platform_check(&new, Some(&global("s390x", "agent:1"))));
+    assert!(needs_platform_check(&new, Some(&global("amd64", "agent:1"))));
+}
