@@ -59,6 +59,17 @@ pub(super) fn record(
     crud::run(draft, Action::Update(next.into()))
 }
 
+/// Begins a hold for a deployer's undelete. Each one starts a backup of the same data, so a series
+/// of them displaces earlier backups as a faster schedule does.
+pub(super) fn record_undelete(draft: &mut Draft, stack: &str) -> Result<()> {
+    let state = draft.state();
+    let Some(stored) = state.stack(stack) else { return Ok(()) };
+
+    let mut next = Stack::clone(stored);
+    next.backup_changes.last_by_deployer = state.time();
+    crud::run(draft, Action::Update(next.into()))
+}
+
 fn is_lasting(service: &Service) -> bool {
     OneOff::of(&service.spec).is_none()
 }

@@ -506,6 +506,10 @@ impl<'a> Authorizer<'a> {
         let Some(stack) = stack.filter(|stack| self.principal.has(stack)) else {
             return not_yours("removed volume", volume);
         };
+        if diff.old.is_none() {
+            backup_changes::record_undelete(self.draft, stack.name())?;
+        }
+
         if types::image_volume::parse(volume).is_none() && is_new_volume(before, volume) {
             return self.claim_volume(stack.name(), volume);
         }

@@ -176,6 +176,18 @@ fn every_way_in_which_a_deployer_changes_backup_settings_begins_a_hold() {
     assert!(begins_hold(&mut world, |world| remove_service(world, &shop, "shop_a")));
 }
 
+/// Each undelete starts a backup, so a series of them would displace all that `last=N` keeps.
+#[test]
+fn an_undelete_begins_a_hold_unless_an_admin_asks_for_it() {
+    for (who, is_held) in [(deployer("shop"), true), (ADMIN, false)] {
+        let mut world = world();
+        remove(&mut world, &who, "shop_data").unwrap();
+
+        let bring_back = |world: &mut World| undelete(world, &who, "shop_data").unwrap();
+        assert_eq!(begins_hold(&mut world, bring_back), is_held);
+    }
+}
+
 /// A deploy with `x-backup` looks for earlier backups before it creates its services.
 #[test]
 fn a_search_for_backups_does_not_keep_a_new_volume_from_its_stack() {
