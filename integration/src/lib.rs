@@ -39,7 +39,7 @@ pub use cluster::{Cluster, Node, Role};
 pub use ctl::{NodeRow, Output, ServiceRow, TaskRow};
 pub use docker::{Background, Docker, missing_keys};
 pub use loopback::{TaskProcess, loopback_dir};
-pub use problems::{Outcome, Problems, Tier, expect_problems, run_test};
+pub use problems::{Outcome, Problems, Tier, expect_problems, on_own_thread, run_test};
 pub use process::{cpu_secs, peak_resident_bytes, resident_bytes, signal};
 pub use releases::Release;
 pub use rig::{Engine, Rig, rig_or_skip, rig_with_disks_or_skip, rig_with_or_skip};

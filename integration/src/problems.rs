@@ -167,6 +167,20 @@ pub fn expect_problems(problems: &[Problems]) {
     TEST.with_borrow_mut(|test| test.expected.extend(problems));
 }
 
+/// Runs a part of the test on a new thread, with the test's tier and its expected problems.
+pub fn on_own_thread<T: Send>(part: impl FnOnce() -> T + Send) -> T {
+    let test = TEST.take();
+    let run = move || {
+        TEST.set(test);
+        (part(), TEST.take())
+    };
+
+    let joined = std::thread::scope(|scope| scope.spawn(run).join());
+    let (outcome, test) = joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    TEST.set(test);
+    outcome
+}
+
 /// Returns whether this thread is in [`run_test`], which benchmarks are not.
 pub(crate) fn is_in_test() -> bool {
     TEST.with_borrow(|test| test.tier.is_some())

@@ -75,8 +75,7 @@ fn run_in(
         ensure!(Command::new("ip").args(["link", "set", "lo", "up"]).status()?.success());
         test(Site::new(managers)?)
     };
-    let result = std::thread::scope(|scope| scope.spawn(isolated).join());
-    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    integration::on_own_thread(isolated)
 }
 
 impl Site {
