@@ -186,17 +186,19 @@ fn members_to_start<'c, 'a>(
         return Vec::new();
     };
 
-    // The first backup of a volume, or of its restored data, includes the rest of its group, so
-    // that all share a restore point. A retry does not, because the extra snapshots would make
-    // retention delete older ones.
-    let takes_all = ready().any(|member| member.is_untried() || member.has_untried_choice());
+    // A volume's first backup includes the rest of its group, so that all share a restore point. A
+    // retry does not, because the extra snapshots would make retention delete older ones.
+    let takes_all = ready().any(|member| member.is_untried());
 
     let has_busy_member = group.iter().any(|member| member.is_busy);
     if has_busy_member && !has_passed(due_since.plus(COMPANION_WAIT_MAX), now, plan) {
         return Vec::new();
     }
 
-    group.retain(|member| !member.is_busy && (takes_all || member.due.is_some()));
+    // Restored volumes share a restore point too. The others stay out of it: the user may be about
+    // to restore them, and a backup of their present data would displace the one that is wanted.
+    let is_wanted = |member: &Candidate<'_>| member.due.is_some() || member.has_untried_choice();
+    group.retain(|member| !member.is_busy && (takes_all || is_wanted(member)));
     group
 }
 

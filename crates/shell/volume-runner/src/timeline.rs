@@ -107,9 +107,11 @@ impl Timeline {
         self.steps.last().is_some_and(|step| step.data() == id)
     }
 
-    /// Whether the last step of the volume is a return.
+    /// Whether the last step of the volume is a return, also to a snapshot on another target.
     pub(crate) fn ends_with_return(&self) -> bool {
-        self.of_claim(&self.origin).next_back().is_some_and(|step| step.returns_to.is_some())
+        let restored_at = self.known.restored_at.map_or(0, |position| position.number);
+        let last = self.of_claim(&self.origin).next_back();
+        last.is_some_and(|step| step.returns_to.is_some() || step.snapshot.step() < restored_at)
     }
 
     /// Whether another cluster continues the volume's data too.

@@ -102,6 +102,26 @@ fn a_restored_snapshot_is_planned_until_the_backup_that_the_restore_starts() {
 }
 
 #[test]
+fn the_backup_after_a_restore_includes_only_the_restored_volumes_of_its_group() {
+    let named = |name: &str| Mount { source: name.to_owned(), ..mount(&[("to", "offsite")]) };
+    let mut world = World::new(&[], false);
+    world.set_mounts(["data", "index", "uploads"].map(named).into());
+    assert_eq!(world.finish(), ["data", "index", "uploads"]);
+
+    for volume in ["data", "index"] {
+        world.wait(15 * SECOND);
+        let mut claim = Claim::clone(world.state.claim(volume, 1).unwrap());
+        claim.history.chosen_at = world.now;
+        world.write(vec![Action::Update(claim.into())]);
+    }
+
+    world.wait(10 * SECOND);
+    assert_eq!(world.finish(), ["data", "index"]);
+    world.wait(HOUR);
+    assert_eq!(world.active(), []);
+}
+
+#[test]
 fn the_backup_after_a_restore_gives_way_to_a_request() {
     let mut world = scheduled();
     let good = world.stores("good", 9);

@@ -37,6 +37,8 @@ pub(crate) fn spared(before: &Timeline, new: &Step) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use types::data_history::Position;
+
     use super::*;
     use crate::timeline::tests::{backup, dated, doubted, order, return_to};
 
@@ -66,6 +68,20 @@ mod tests {
     fn the_backup_after_a_restore_displaces_none() {
         let earlier = [backup(1, 10), backup(1, 20), return_to("b10", 2, 30)];
         assert_eq!(spared_after(&earlier, &backup(2, 40)), ["b10", "b20"]);
+    }
+
+    #[test]
+    fn the_backup_after_a_restore_from_another_target_displaces_none() {
+        let mut order = order(2);
+        let known = order.history.as_mut().unwrap();
+        known.restored_snapshot = "elsewhere".to_owned();
+        known.restored_at = Some(Position { generation: 2, number: 30 }.into());
+
+        let mut timeline = Timeline::new(vec![backup(1, 10), backup(1, 20)], &order);
+        assert_eq!(spared(&timeline, &backup(2, 40)), ["b10", "b20"]);
+
+        timeline.push(backup(2, 40));
+        assert!(spared(&timeline, &backup(2, 50)).is_empty());
     }
 
     #[test]
