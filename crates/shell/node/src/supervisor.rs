@@ -90,6 +90,7 @@ pub(crate) struct Supervisor {
     discovery: Discovery,
     /// Whether the machine had the advertised address at the last check.
     has_address: bool,
+    leaderless_checks: address_change::LeaderlessChecks,
     /// The time of the next clock and address check.
     check_at: Instant,
     /// The time of the next reconciliation retry.
@@ -126,6 +127,7 @@ impl Supervisor {
             renewal: Renewal::plan(&credentials.identity()),
             discovery: Discovery::new(),
             has_address: !addresses.is_foreign(),
+            leaderless_checks: address_change::LeaderlessChecks::default(),
             check_at: Instant::now() + clock_skew::POLL_INTERVAL,
             retry_at: Instant::now() + RETRY,
             managers_tx: watch::Sender::new(saved.peers().map(|peer| peer.addr).collect()),

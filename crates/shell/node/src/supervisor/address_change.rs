@@ -9,6 +9,25 @@ use super::Supervisor;
 use crate::addresses::Addresses;
 use crate::saved_state::SavedState;
 
+/// How many checks in a row must find no leader before a detected address is in doubt. They span
+/// ten seconds, which is longer than an election.
+const LEADERLESS_CHECKS_MIN: u32 = 3;
+
+/// Counts the checks in a row at which this node's manager has known no leader.
+///
+/// A change of address restarts the manager, so during an ordinary election it would take a voter
+/// away from a quorum that has just lost one.
+#[derive(Debug, Default)]
+pub(super) struct LeaderlessChecks(u32);
+
+impl LeaderlessChecks {
+    /// Records a check, and returns whether an election no longer explains the missing leader.
+    fn record(&mut self, is_leaderless: bool) -> bool {
+        self.0 = if is_leaderless { self.0.saturating_add(1) } else { 0 };
+        self.0 >= LEADERLESS_CHECKS_MIN
+    }
+}
+
 fn by_node_id(addrs: &BTreeMap<String, String>) -> BTreeMap<NodeId, String> {
     addrs.iter().filter_map(|(node, addr)| Some((node.parse().ok()?, addr.clone()))).collect()
 }
@@ -88,7 +107,9 @@ impl Supervisor {
 
         // An address that was detected before a VPN came up stays on the machine, but the other
         // managers do not reach it.
-        let is_in_doubt = self.addresses.is_detected && self.has_manager_without_leader();
+        let is_leaderless = self.has_manager_without_leader();
+        let is_cut_off = self.leaderless_checks.record(is_leaderless);
+        let is_in_doubt = self.addresses.is_detected && is_cut_off;
         if self.has_address && !is_in_doubt {
             return false;
         }
@@ -115,5 +136,22 @@ impl Supervisor {
         self.save();
         self.stop_manager().await;
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_lack_of_a_leader_puts_an_address_in_doubt() {
+        let mut checks = LeaderlessChecks::default();
+        let mut record = |is_leaderless| checks.record(is_leaderless);
+
+        let elections = [true, false, true, true, false];
+        assert_eq!(elections.map(&mut record), [false; 5]);
+
+        let outage = [true, true, true, true, false];
+        assert_eq!(outage.map(&mut record), [false, false, true, true, false]);
     }
 }
