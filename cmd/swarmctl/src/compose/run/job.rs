@@ -2,6 +2,8 @@
 //!
 //! The task does not depend on the connection to it. After a break, such as a leader election, the
 //! client attaches again. Only an expired lease makes the cluster stop the task.
+//!
+//! A client that gives up removes the job, so a long outage is a failure: no work continues.
 
 use std::time::Duration;
 
@@ -141,7 +143,7 @@ impl<'a> Job<'a> {
     /// Attaches to the task, and retries for as long as a lease lasts. Returns `None` if the task
     /// has ended.
     async fn connect(&self, task: &Task, tty: bool) -> Result<Option<Channel>> {
-        let mut wait = Wait::for_work("the command").every(POLL_MAX).at_most(LEASE);
+        let mut wait = Wait::begin().every(POLL_MAX).at_most(LEASE);
         let attempt = format!("attach to {}", self.service.name());
         loop {
             let first = Input::Attach(AttachTask {
@@ -178,7 +180,7 @@ impl<'a> Job<'a> {
 
     /// Waits until the task has reached or passed a state, and shows what it waits for.
     async fn wait_for(&self, goal: TaskState) -> Result<Task> {
-        let mut wait = Wait::for_work("the command").every(POLL_MIN).slowing_to(POLL_MAX);
+        let mut wait = Wait::begin().every(POLL_MIN).slowing_to(POLL_MAX);
         let mut last_obstacle = String::new();
         let mut was_seen = false;
 
