@@ -1,5 +1,7 @@
 //! A rollback that a user asks for. It is a new release with the specs of an earlier one.
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use cluster_state::{Draft, State};
@@ -7,6 +9,7 @@ use control::service::scaling::keep_replicas;
 use control_base::error::ControlError;
 use control_base::lookup::service_named;
 use control_base::registry_login;
+use types::container::MountKind;
 use types::release::{Member, MemberAction, MemberState, Origin, Release, ReleaseState};
 use types::{Entropy, ServiceSpec};
 use volume_claims::writers;
@@ -85,6 +88,9 @@ pub fn roll_back(
         warnings.extend(restore::remaining_data(&state, &release, &restored.volumes));
         warnings.extend(restored.warnings);
     }
+
+    let waiting = release.members.iter().filter(|member| is_waiting(member));
+    warnings.extend(waiting.filter_map(|member| decryption_warning(&state, member)));
 
     // Clients print both the warnings and the notes.
     let Recorded { release, consequences, .. } = start::record(draft, release, target, entropy)?;
@@ -264,6 +270,40 @@ fn restored(
         runs_once: wanted.runs_once,
         ..new_member(&wanted.name)
     }
+}
+
+/// Warns of files that return in plain text, such as those that 0.6.0 has decrypted unasked.
+fn decryption_warning(state: &State, member: &Member) -> Option<String> {
+    let mut files = decrypted_files(member.spec.as_ref()?);
+    if let Some(service) = service_named(state, &member.name) {
+        let present = decrypted_files(&service.spec);
+        files.retain(|file| !present.contains(file));
+    }
+
+    (!files.is_empty()).then(|| {
+        format!(
+            "service {} gets {} in plain text again; if it serves that directory, change the \
+             secrets in those files",
+            member.name,
+            files.into_iter().collect::<Vec<_>>().join(", ")
+        )
+    })
+}
+
+/// Returns the paths of the decrypted files in mounted directories. A small directory is a tmpfs,
+/// and only its decryption makes a secret of a file in it that everybody may read.
+fn decrypted_files(spec: &ServiceSpec) -> BTreeSet<&str> {
+    let Some(container) = spec.task.container() else {
+        return BTreeSet::new();
+    };
+    let is_in_directory = |path: &&str| {
+        let mut directories = container.mounts.iter().filter(|at| at.kind == MountKind::Tmpfs);
+        directories.any(|directory| Path::new(path).starts_with(&directory.target))
+    };
+
+    let files = container.secrets.iter().filter_map(|secret| secret.file.as_ref());
+    let readable = files.filter(|file| file.mode & 0o004 != 0);
+    readable.map(|file| file.name.as_str()).filter(is_in_directory).collect()
 }
 
 fn data_warning(state: &State, member: &Member) -> Option<String> {

@@ -124,6 +124,11 @@ fn with_volume(mut spec: ServiceSpec, volume: &str) -> ServiceSpec {
 
 impl Shop {
     fn new() -> Self {
+        Self::at_level(cluster_object(ClusterId::MIN).feature_level)
+    }
+
+    fn at_level(feature_level: u32) -> Self {
+        let record = types::Cluster { feature_level, ..cluster_object(ClusterId::MIN) };
         let mut cluster = TestCluster::new(1, Timestamp::from_secs(1 << 30), AllStages::new);
         cluster.agents.reports_errors = true;
         cluster.agents.timing.start = SECOND;
@@ -135,7 +140,7 @@ impl Shop {
         let mut description = types::node::NodeDescription::default();
         description.engine.plugins.extend([Capability::StoredImages, Capability::Routes]);
         let node = ready_node(NodeId::MIN, description);
-        for object in [cluster_object(ClusterId::MIN).into(), node.into()] {
+        for object in [record.into(), node.into()] {
             cluster.act(Action::Create(object)).unwrap();
         }
         Self(cluster)

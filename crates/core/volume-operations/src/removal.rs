@@ -30,7 +30,7 @@ use crate::controller::users;
 use crate::progress::fail;
 use crate::request::{Result, busy};
 
-/// Why a removal deletes the data at once.
+/// Why a removal deletes the data at once, or may do so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoUndo {
     /// The feature level is too low.
@@ -49,6 +49,8 @@ pub enum NoUndo {
     Unserved,
     /// Its stack keeps as many removed volumes as it may.
     TooMany,
+    /// The node reports a full disk. It still keeps the data if it has room: see [`no_promise`].
+    DiskFull,
 }
 
 impl fmt::Display for NoUndo {
@@ -62,6 +64,7 @@ impl fmt::Display for NoUndo {
             Self::PerNode => f.write_str("each node has a copy of its own"),
             Self::Unserved => f.write_str("no node has the replicated data mounted"),
             Self::TooMany => write!(f, "its stack already keeps {REMOVED_MAX} removed volumes"),
+            Self::DiskFull => f.write_str("the disk of its node is almost full"),
         }
     }
 }
@@ -131,6 +134,18 @@ pub fn no_undo(view: &State, copy: VolumeCopy<'_>) -> Option<NoUndo> {
     (view.operations().len() >= REMOVED_MAX && kept() >= REMOVED_MAX).then_some(NoUndo::TooMany)
 }
 
+/// Returns why a user must not count on undoing the removal of a copy.
+///
+/// [`no_undo`] ignores a full disk. Nodes report one before it falls below the reserve of
+/// spares, and also if only the disk of the images is full, so they may well have room.
+pub fn no_promise(view: &State, copy: VolumeCopy<'_>) -> Option<NoUndo> {
+    no_undo(view, copy).or_else(|| has_full_disk(view, copy.node).then_some(NoUndo::DiskFull))
+}
+
+fn has_full_disk(view: &State, node: NodeId) -> bool {
+    view.inventories().get(node).is_some_and(|inventory| inventory.is_disk_full)
+}
+
 /// Whether tasks have only ever preferred a copy. What the cluster does not know is kept.
 fn is_per_node(view: &State, copy: VolumeCopy<'_>) -> bool {
     let mut claims = view.claims_of(copy.volume).peekable();
@@ -188,6 +203,11 @@ pub fn start(
     }
     if !tasks.is_empty() {
         operation.phase = Phase::Stopping;
+    }
+
+    // Only a removal with this warning lets its node delete data for which it has no room.
+    if has_full_disk(view, copy.node) {
+        operation.outcome.message = NoUndo::DiskFull.to_string();
     }
 
     let mut actions = end_backups(view, copy.volume, copy.node);

@@ -34,8 +34,16 @@ const REFUSAL_PAUSE: Duration = Duration::from_millis(10);
 /// The directory beside a spare's data in which the copy of a replicated volume is made.
 const STAGING: &str = "swarmd-saving";
 
+const NO_ROOM: &str = "the disk is almost full, so the data cannot be kept; nothing was deleted";
+const NO_ROOM_HINT: &str =
+    "free space on that node, or have an admin remove the volume with --now, which keeps nothing";
+
 /// Deletes the volume of a removal, and keeps its data in the spare.
 pub(crate) async fn remove(job: &Job) -> Result<OperationOutcome> {
+    Box::pin(remove_with(job, is_almost_full)).await
+}
+
+async fn remove_with(job: &Job, is_almost_full: fn(&Path) -> bool) -> Result<OperationOutcome> {
     job.await_swapping().await?;
     let _working = job.node.spares.work().await;
     let volume = &job.operation.volume;
@@ -51,10 +59,15 @@ pub(crate) async fn remove(job: &Job) -> Result<OperationOutcome> {
         if let Some(user) = job.node.volumes().users(volume).await?.pop() {
             return Ok(in_use(format!("container {:.12} uses the volume", user.id)));
         }
-        match set_aside(job, data, &spare).await {
-            // The user is making room, and such a disk would not keep the spare anyway.
-            Err(_) if is_almost_full(data) => {}
-            other => other?,
+
+        // A spare on such a disk would go within seconds, although the client has announced it.
+        let kept = if is_almost_full(data) {
+            Err(Error::new(NO_ROOM).hint(NO_ROOM_HINT))
+        } else {
+            set_aside(job, data, &spare).await
+        };
+        if let Err(error) = kept {
+            give_up_data(job, &spare, error).await?;
         }
     }
 
@@ -63,6 +76,19 @@ pub(crate) async fn remove(job: &Job) -> Result<OperationOutcome> {
         return Ok(in_use(refusal));
     }
     outcome_with(job, spare).await
+}
+
+/// Lets a removal continue without its spare, so that users can make room on a full disk. Returns
+/// `error` unless the removal began with the leader's warning, which clients have shown.
+async fn give_up_data(job: &Job, spare: &str, error: Error) -> Result<()> {
+    let is_warned = !job.operation.outcome.message.is_empty();
+    // The client would take the data of an interrupted attempt for all of it.
+    if !is_warned || job.cancel.is_cancelled() || has_data(job, spare).await? {
+        return Err(error);
+    }
+
+    tracing::warn!(volume = job.operation.volume, ?error, "deleting a volume without an undo");
+    Ok(())
 }
 
 /// Gives the volume of an undelete the data of its spare. What it had becomes a spare in turn.
@@ -214,7 +240,7 @@ async fn delete(job: &Job, volume: &str) -> Result<Option<String>> {
 /// Copies a replicated volume into its spare, which is on another file system. The leader deletes
 /// both copies afterwards.
 async fn save_replicated(job: &Job, spare: &str) -> Result<()> {
-    let is_saved = local_directory(job, spare).await?.is_some_and(|kept| !disk::is_empty(&kept));
+    let is_saved = has_data(job, spare).await?;
     let data = local_directory(job, &job.operation.volume).await?;
     let Some(data) = data.filter(|data| !is_saved && !disk::is_empty(data)) else {
         return Ok(());
@@ -227,17 +253,24 @@ async fn save_replicated(job: &Job, spare: &str) -> Result<()> {
     disk::remove(&staging).await?;
 
     let programs = Programs::default().canceled_by(job.cancel.clone());
-    let hint = "free space on that node, or remove the volume with --now, which keeps nothing";
-    programs.copy(&data, &copy, hint).await.map_err(Error::new)?;
+    programs.copy(&data, &copy, NO_ROOM_HINT).await.map_err(Error::new)?;
+    if is_almost_full(&kept) {
+        disk::remove(&staging).await?;
+        return Err(Error::new(NO_ROOM).hint(NO_ROOM_HINT));
+    }
+
     exchange(job, &copy, &kept).await?;
     disk::remove(&staging).await
 }
 
 /// Returns the outcome that names a spare, if that has data.
 async fn outcome_with(job: &Job, spare: String) -> Result<OperationOutcome> {
-    let has_data = local_directory(job, &spare).await?.is_some_and(|kept| !disk::is_empty(&kept));
-    let previous = if has_data { spare } else { String::new() };
+    let previous = if has_data(job, &spare).await? { spare } else { String::new() };
     Ok(OperationOutcome { previous, ..OperationOutcome::default() })
+}
+
+async fn has_data(job: &Job, spare: &str) -> Result<bool> {
+    Ok(local_directory(job, spare).await?.is_some_and(|kept| !disk::is_empty(&kept)))
 }
 
 fn in_use(message: String) -> OperationOutcome {

@@ -160,7 +160,7 @@ fn describe_volume(
 
     let location = |node: &NodeId| {
         let claims = claims.remove(node).unwrap_or_default();
-        let no_undo = super::removal::no_undo(state, &name, *node);
+        let no_undo = super::removal::no_promise(state, &name, *node);
         pb::VolumeLocation {
             node_id: node.to_string(),
             hostname: state.node_name(*node),

@@ -117,11 +117,20 @@ fn copy<'a>(state: &State, volume: &'a str, node: NodeId) -> VolumeCopy<'a> {
     VolumeCopy { volume, node, stack: access::stack_of_volume(state, volume) }
 }
 
-/// Returns why the removal of a volume from a node could not be undone. The primary stands for both
-/// copies of a replicated volume.
-pub(super) fn no_undo(state: &State, volume: &str, node: NodeId) -> Option<NoUndo> {
+/// Returns why the removal of a volume from a node could not be undone.
+fn no_undo(state: &State, volume: &str, node: NodeId) -> Option<NoUndo> {
+    removal::no_undo(state, copy_to_keep(state, volume, node))
+}
+
+/// Returns why a user must not count on undoing the removal of a volume from a node.
+pub(super) fn no_promise(state: &State, volume: &str, node: NodeId) -> Option<NoUndo> {
+    removal::no_promise(state, copy_to_keep(state, volume, node))
+}
+
+/// The primary stands for both copies of a replicated volume.
+fn copy_to_keep<'a>(state: &State, volume: &'a str, node: NodeId) -> VolumeCopy<'a> {
     let group = state.replication_group_of(volume).filter(|group| group.spec.involves(node));
-    removal::no_undo(state, copy(state, volume, group.map_or(node, |group| group.spec.primary)))
+    copy(state, volume, group.map_or(node, |group| group.spec.primary))
 }
 
 /// Handles `Volumes/Release`. A replicated volume is first saved on its primary, and [`finish`]

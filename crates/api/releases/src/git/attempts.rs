@@ -24,6 +24,10 @@ const PREVIEW_OUTPUT_BYTES_MAX: usize = 2 << 10;
 /// image never arrives would otherwise keep its place, and production's data, forever.
 const PREVIEW_WAIT_MAX: Duration = Duration::from_secs(24 * 3_600);
 
+/// Begins the message of a hold for unapplied changes at a feature level that stores it as one for
+/// variables. Only this tells the two apart there.
+const UNAPPLIED_PREFIX: &str = "unapplied changes: ";
+
 /// A job that has begun.
 #[derive(Debug, Clone)]
 pub struct Run {
@@ -125,7 +129,7 @@ pub fn begin(
     let is_automatic = job.target == Target::Stack && !attempt.is_requested;
     let applied = if is_automatic { source.progress.rendered.clone() } else { String::new() };
     let accepts_unset = job.target != Target::Stack || attempt.accepted.is_some();
-    let baseline = baseline(draft.state(), seen, job, &attempt).to_owned();
+    let baseline = baseline(seen, job, &attempt).to_owned();
 
     match &job.target {
         Target::Stack => source.progress.attempt = Some(attempt),
@@ -144,9 +148,11 @@ pub fn begin(
     Ok(Run { source, job: job.clone(), login, applied, accepts_unset, baseline, with_data })
 }
 
-fn baseline<'a>(state: &State, source: &'a GitSource, job: &Job, attempt: &Attempt) -> &'a str {
+fn baseline<'a>(source: &'a GitSource, job: &Job, attempt: &Attempt) -> &'a str {
     let progress = &source.progress;
-    let is_accepted = attempt.accepted >= Some(Hold::Unapplied.at_level(state.feature_level()));
+    let was_shown = progress.attempt.as_ref().is_some_and(is_held_as_variables);
+    let needed = if was_shown { Hold::Variables } else { Hold::Unapplied };
+    let is_accepted = attempt.accepted >= Some(needed);
 
     match &job.target {
         Target::Removal(_) => "",
@@ -158,6 +164,12 @@ fn baseline<'a>(state: &State, source: &'a GitSource, job: &Job, attempt: &Attem
             _ => &progress.deployed_commit,
         },
     }
+}
+
+/// Whether an attempt is held for unapplied changes, and stored as if it were for variables.
+fn is_held_as_variables(attempt: &Attempt) -> bool {
+    attempt.state == AttemptState::Held(Hold::Variables)
+        && attempt.message.starts_with(UNAPPLIED_PREFIX)
 }
 
 /// A preview that began before the grant stays without data, and must still follow its branch.
@@ -210,8 +222,12 @@ pub fn finish(draft: &mut Draft, run: &Run, report: &Report) -> Result<()> {
     }
 
     let mut report = report.clone();
-    if let Outcome::Held(hold, _) = &mut report.outcome {
-        *hold = hold.at_level(draft.state().feature_level());
+    if let Outcome::Held(hold, why) = &mut report.outcome {
+        let stored = hold.at_level(draft.state().feature_level());
+        if stored != *hold {
+            why.insert_str(0, UNAPPLIED_PREFIX);
+        }
+        *hold = stored;
     }
 
     let report = &report;
@@ -258,6 +274,11 @@ fn finish_deploy(progress: &mut Progress, report: &Report, now: Timestamp) {
     }
 
     end(attempt, report, now);
+    // An earlier acceptance of variables would pass for one of this hold.
+    if is_held_as_variables(attempt) {
+        attempt.accepted = None;
+    }
+
     match &report.outcome {
         // The pause may be what has refused the release.
         Outcome::Failed(_) if !progress.paused.is_empty() => attempt.state = AttemptState::Waiting,

@@ -26,6 +26,10 @@ fn main_at(digit: char) -> Heads {
 
 impl Shop {
     fn with_source() -> Self {
+        Self::with_source_in(Self::new())
+    }
+
+    fn with_source_in(mut shop: Self) -> Self {
         let request = pb::AddGitSourceRequest {
             stack: "shop".to_owned(),
             settings: Some(pb::GitSettings {
@@ -37,7 +41,6 @@ impl Shop {
             token: Some(pb::GitSecret { value: "token".to_owned() }),
             ..<_>::default()
         };
-        let mut shop = Self::new();
         shop.edit(&ADMIN, |draft, entropy| git::add(draft, &request, entropy)).unwrap();
         shop
     }
@@ -230,6 +233,26 @@ fn a_job_compares_with_the_deployed_commit_until_a_person_accepts_the_difference
     }
 
     assert_eq!(shop.begin_job(&main_at('c')).baseline, "");
+}
+
+#[test]
+fn below_their_level_unapplied_changes_still_need_an_acceptance_of_their_own() {
+    let mut shop = Shop::with_source_in(Shop::at_level(types::level::UNAPPLIED_COMMITS - 1));
+    shop.deploy_commit('a', &[spec("web", "web:1")]);
+
+    // A sync without `--accept` accepts nothing.
+    let (variables, unapplied) = (Hold::Variables, Hold::Unapplied);
+    for (hold, accept) in
+        [(variables, "bbbbbbb"), (unapplied, ""), (variables, "bbbbbbb"), (unapplied, "bbbbbbb")]
+    {
+        let run = shop.begin_job(&main_at('b'));
+        assert_eq!(run.baseline, "a".repeat(40));
+        shop.end_job(&run, Outcome::Held(hold, String::new()));
+        shop.request_sync(&deployer(), accept).unwrap();
+    }
+
+    let run = shop.begin_job(&main_at('b'));
+    assert_eq!((run.baseline.as_str(), run.accepts_unset), ("", true));
 }
 
 #[test]

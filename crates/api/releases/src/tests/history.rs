@@ -91,6 +91,39 @@ fn the_history_is_bounded_keeps_the_last_good_release_and_protects_its_images() 
 }
 
 #[test]
+fn a_rollback_warns_of_decrypted_files_that_the_service_no_longer_has() {
+    let mut shop = Shop::new();
+    let key = SecretSpec {
+        annotations: Annotations::named("key"),
+        data: SecretBytes::new(*b"s"),
+        ..<_>::default()
+    };
+    let key =
+        (shop.0.write(|draft, entropy| control::secret::create(draft, key, entropy))).unwrap();
+    let with_key = |image| {
+        let mut web = spec("web", image);
+        let container = web.task.container_mut().unwrap();
+        let target = "/site".to_owned();
+        container.mounts.push(Mount { kind: MountKind::Tmpfs, target, ..Mount::default() });
+        container.secrets.push(SecretReference {
+            secret_id: key.id,
+            secret_name: "key".to_owned(),
+            file: Some(types::container::FileTarget::named("/site/keys.yaml")),
+        });
+        web
+    };
+    for web in [with_key("app:1"), with_key("app:2"), spec("web", "app:3")] {
+        shop.deploy(&[web]);
+    }
+
+    for (number, is_new) in [(2, true), (1, false)] {
+        let warnings = shop.roll_back(&ADMIN, number).unwrap().warnings.join("\n");
+        assert_eq!(warnings.contains("gets /site/keys.yaml in plain text"), is_new, "{warnings}");
+        shop.finish();
+    }
+}
+
+#[test]
 fn a_rollback_whose_image_or_secret_is_gone_changes_nothing() {
     let mut shop = Shop::new();
     let key = SecretSpec {

@@ -7,7 +7,7 @@ use types::node::NodeDescription;
 use types::removal::{PERIOD_DEFAULT, SpareState, spare_name};
 
 use super::*;
-use crate::removal::{NoUndo, SpareNews, VolumeCopy, no_undo};
+use crate::removal::{NoUndo, SpareNews, VolumeCopy, no_promise, no_undo};
 
 fn copy_on(number: u128) -> VolumeCopy<'static> {
     VolumeCopy { volume: "data", node: node(number), stack: None }
@@ -138,6 +138,21 @@ fn only_what_cannot_or_need_not_be_kept_is_deleted_at_once() {
     world.ask(RequestKind::Backup(None)).unwrap();
     world.finish();
     assert_eq!(no_undo(&world.state, copy_on(2)), None);
+}
+
+#[test]
+fn a_full_disk_ends_the_promise_of_an_undo_but_not_the_attempt() {
+    let mut world = World::with_undelete(&[]);
+    let inventory = Inventory::clone(world.state.inventories().get(node(2)).unwrap());
+    world.write(vec![Action::Update(Inventory { is_disk_full: true, ..inventory }.into())]);
+
+    assert_eq!(no_promise(&world.state, copy_on(2)), Some(NoUndo::DiskFull));
+    assert_eq!(no_undo(&world.state, copy_on(2)), None);
+    assert_eq!(no_promise(&world.state, copy_on(3)), None);
+
+    let [warned, promised] = [2, 3].map(|on| world.start_removal(on).unwrap());
+    assert_eq!(world.get(warned).outcome.message, NoUndo::DiskFull.to_string());
+    assert_eq!(world.get(promised).outcome.message, "");
 }
 
 #[test]

@@ -148,6 +148,39 @@ async fn a_removal_ends_the_same_way_after_a_power_cut_at_any_step() {
 }
 
 #[tokio::test]
+async fn data_that_cannot_be_kept_is_deleted_only_after_a_warning() {
+    for is_full in [true, false] {
+        let machine = Machine::new();
+        let mut job = machine.removal(FIRST);
+        let is_almost_full: fn(&Path) -> bool = if is_full { |_| true } else { |_| false };
+        if !is_full {
+            // The record of the spare cannot be written.
+            let spare = machine.data(&spare_name("db", FIRST));
+            fs::create_dir_all(spare.with_file_name("swarmd-removed")).unwrap();
+        }
+
+        Box::pin(remove_with(&job, is_almost_full)).await.unwrap_err();
+        assert_eq!(machine.rows("db").as_deref(), Some("old"));
+
+        job.operation.outcome.message = "full".to_owned();
+        let outcome = Box::pin(remove_with(&job, is_almost_full)).await.unwrap();
+        assert_eq!(outcome, OperationOutcome::default(), "it names no spare");
+        assert!(!machine.data("db").exists());
+    }
+}
+
+#[tokio::test]
+async fn a_disk_with_room_keeps_the_data_despite_a_warning() {
+    let machine = Machine::new();
+    let mut job = machine.removal(FIRST);
+    job.operation.outcome.message = "full".to_owned();
+
+    let outcome = Box::pin(remove_with(&job, |_| false)).await.unwrap();
+
+    assert_eq!(machine.rows(&outcome.previous).as_deref(), Some("old"));
+}
+
+#[tokio::test]
 async fn an_empty_volume_leaves_no_spare() {
     let machine = Machine::new();
     fs::remove_file(machine.data("db").join("rows")).unwrap();
