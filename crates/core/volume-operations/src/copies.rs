@@ -56,6 +56,8 @@ pub struct HeldCopy {
 #[derive(Clone, Copy)]
 struct Candidate<'a> {
     backup: &'a LastBackup,
+    /// When the copy had the data of the backup, by the wall clock.
+    time: Timestamp,
     is_of_parent: bool,
 }
 
@@ -187,21 +189,22 @@ impl<'a> Copies<'a> {
         let parents = self.parents(volume);
 
         // The files of a host path are also in the backups of the paths above it.
-        let direct = subjects()
-            .filter_map(|subject| self.backups.get(&subject))
-            .flatten()
-            .map(|backup| Candidate { backup, is_of_parent: false });
+        let direct =
+            subjects().filter_map(|subject| self.backups.get(&subject)).flatten().map(|backup| {
+                let time = self.restored_at(volume, backup).unwrap_or(backup.time);
+                Candidate { backup, time, is_of_parent: false }
+            });
         let inherited = parents
             .iter()
             .filter_map(|name| self.backups.get(&(name.clone(), FIRST_COPY)))
             .flatten()
             .filter(|backup| !backup.is_dump)
-            .map(|backup| Candidate { backup, is_of_parent: true });
+            .map(|backup| Candidate { backup, time: backup.time, is_of_parent: true });
 
         // If both were taken at one moment, that of the parent wins, which saves a restore.
         let newest = direct
             .chain(inherited)
-            .max_by_key(|candidate| (!candidate.backup.is_dump, candidate.backup.time));
+            .max_by_key(|candidate| (!candidate.backup.is_dump, candidate.time));
 
         let services = subjects().filter_map(|subject| self.services.get(&subject));
         HeldCopy {
@@ -214,6 +217,17 @@ impl<'a> Copies<'a> {
             is_in_memory: self.in_memory.contains(volume),
             other_copies: unclaimed_copies(self.view, volume).collect(),
         }
+    }
+
+    /// Returns when a volume was restored from a backup, if that is its last step.
+    ///
+    /// It is not asked for parents: a recovery restores those first, which must not outrank the
+    /// later backups of the paths inside them.
+    fn restored_at(&self, volume: &str, backup: &LastBackup) -> Option<Timestamp> {
+        let claim = self.view.claim(volume, backup.slot)?;
+        let restored = crate::data_history::restored_backup(self.view, claim)?;
+        (restored.snapshot.id == backup.snapshot)
+            .then(|| self.view.wall_time(claim.history.chosen_at))
     }
 
     fn parents(&self, volume: &str) -> Vec<String> {

@@ -1,6 +1,5 @@
 //! Runs one operation from its assignment to its final report, and dispatches on its kind.
 
-use types::backup::SNAPSHOTS_MAX;
 use types::operation::{OperationKind, OperationOutcome, Phase};
 
 use crate::error::Result;
@@ -80,7 +79,6 @@ async fn run(job: &Job, journal: &mut Journal) -> Result<OperationOutcome> {
         }
         OperationKind::List => {
             outcome = Box::pin(history::list(job, &job.restic(journal)?)).await?;
-            outcome.snapshots.drain(..outcome.snapshots.len().saturating_sub(SNAPSHOTS_MAX));
             if job.operation.volume.is_empty() {
                 let search = Box::pin(repositories::add_to(&mut outcome, &job.order));
                 job.unless_canceled(search).await?;

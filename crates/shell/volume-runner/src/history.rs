@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use executor::backup_record;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
-use types::backup::Snapshot;
+use tokio::time::{sleep, timeout};
+use types::backup::{SNAPSHOTS_MAX, Snapshot};
 use types::data_history::{HistoryReport, Position, Standing};
 use types::operation::{OperationOutcome, Restore};
 use wire::swarm::v1::HistoryOrder;
@@ -19,6 +19,7 @@ use crate::disk::{self, DATA};
 use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::journal::Journal;
+use crate::node::RETRY_DELAY;
 use crate::restic::Restic;
 use crate::retention;
 use crate::timeline::{Step, Timeline};
@@ -36,9 +37,26 @@ pub(crate) async fn list(job: &Job, restic: &Restic<'_>) -> Result<OperationOutc
 
     Ok(OperationOutcome {
         history: compare(job, &timeline).await.unwrap_or_default(),
-        snapshots: timeline.snapshots(),
+        snapshots: shorten(timeline.snapshots(), SNAPSHOTS_MAX),
         ..OperationOutcome::default()
     })
+}
+
+/// Drops the oldest snapshots beyond `count_max`, except those that decide which one a recovery
+/// takes: the restored one, the ends of a contest, and the last from before a setback.
+fn shorten(mut snapshots: Vec<Snapshot>, count_max: usize) -> Vec<Snapshot> {
+    let last_trusted = snapshots.iter().rfind(|one| one.standing != Standing::Doubted);
+    let last_trusted = last_trusted.map(|one| one.id.clone());
+    let mut excess = snapshots.len().saturating_sub(count_max);
+
+    snapshots.retain(|one| {
+        let is_decisive = matches!(one.standing, Standing::Restored | Standing::Contested)
+            || last_trusted.as_ref() == Some(&one.id);
+        let is_dropped = excess > 0 && !is_decisive;
+        excess -= usize::from(is_dropped);
+        !is_dropped
+    });
+    snapshots
 }
 
 /// Compares the record beside the volume with a timeline. It is read second, so it cannot lack a
@@ -64,6 +82,19 @@ async fn home(job: &Job) -> Option<PathBuf> {
     storage.home().map(Path::to_owned)
 }
 
+/// Repeats a listing that has failed. Without one, the backup of an older disk would pass for good
+/// if the cluster state has gone back too.
+async fn list_twice<F>(listing: impl Fn() -> F) -> Result<Timeline>
+where
+    F: Future<Output = Result<Timeline>>,
+{
+    if let Ok(timeline) = listing().await {
+        return Ok(timeline);
+    }
+    sleep(RETRY_DELAY).await;
+    listing().await
+}
+
 /// A backup on its way into the history.
 pub(crate) struct NextStep {
     /// The steps before it, or why they are unknown. A damaged listing must not prevent a backup.
@@ -77,7 +108,7 @@ pub(crate) struct NextStep {
 impl NextStep {
     /// Numbers a backup, and looks for a setback. Call it before the data is captured.
     pub(crate) async fn begin(job: &Job, restic: &Restic<'_>) -> Self {
-        let timeline = restic.timeline().await;
+        let timeline = Box::pin(list_twice(|| restic.timeline())).await;
         let unlisted = Timeline::new(Vec::new(), &job.order);
         let listed = timeline.as_ref().unwrap_or(&unlisted);
 
@@ -210,5 +241,50 @@ fn return_step(job: &Job, restored: &Snapshot, position: Position) -> Step {
         returns_to: Some(restored.id.clone()),
         epoch: job.order.epoch,
         ..Step::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+
+    use super::*;
+    use crate::snapshot_choice::choose;
+    use crate::timeline::tests::{backup, doubted, order, return_to};
+
+    fn short_listing(steps: Vec<Step>, generation: u64) -> Vec<Snapshot> {
+        let listing = shorten(Timeline::new(steps, &order(generation)).snapshots(), 2);
+        assert_eq!(listing.len(), 2);
+        listing
+    }
+
+    #[test]
+    fn a_shortened_listing_leads_to_the_same_choice() {
+        let mut steps = vec![backup(1, 10), backup(1, 20), backup(1, 30)];
+        assert_eq!(choose(short_listing(steps.clone(), 1), "", "a").unwrap().id, "b30");
+
+        steps.push(return_to("b10", 2, 40));
+        assert_eq!(choose(short_listing(steps, 2), "", "a").unwrap().id, "b10");
+
+        let steps = vec![backup(1, 10), doubted(1, 20), doubted(1, 30)];
+        let refusal = choose(short_listing(steps, 1), "", "a").unwrap_err().to_string();
+        assert!(refusal.contains("snapshot b10 "), "{refusal}");
+    }
+
+    #[tokio::test]
+    async fn a_listing_that_fails_once_still_shows_an_older_disk() {
+        let has_failed = Cell::new(false);
+        let listing = || {
+            ready(if has_failed.replace(true) {
+                Ok(Timeline::new(vec![backup(1, 20)], &order(1)))
+            } else {
+                Err(Error::new("the connection was reset"))
+            })
+        };
+
+        let timeline = list_twice(listing).await.unwrap();
+
+        assert!(timeline.find_setback(Some(Position { generation: 1, number: 10 })).is_some());
     }
 }

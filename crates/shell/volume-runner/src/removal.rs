@@ -97,13 +97,23 @@ pub(crate) async fn undelete(
     journal: &mut Journal,
     work: &Undelete,
 ) -> Result<OperationOutcome> {
+    Box::pin(undelete_with(job, journal, work, is_almost_full)).await
+}
+
+async fn undelete_with(
+    job: &Job,
+    journal: &mut Journal,
+    work: &Undelete,
+    is_almost_full: fn(&Path) -> bool,
+) -> Result<OperationOutcome> {
     let volume = &job.operation.volume;
     let source = spare_name(volume, work.removal);
     let displaced = spare_name(volume, work.displaced_id);
 
-    // No task stops for data that is gone.
+    // No task stops for an undelete that must fail.
     if job.operation.phase <= Phase::Running {
         whole_spare(job, &source).await?;
+        check_room(job, &displaced, is_almost_full).await?;
         job.report(Phase::Stopping, &OperationOutcome::default()).await;
     }
     job.await_swapping().await?;
@@ -112,7 +122,11 @@ pub(crate) async fn undelete(
     match &journal.record.destination {
         Some(data) if journal.is_swapped() => job.unless_canceled(await_sync(data)).await?,
         _ => {
-            if let Err(error) = Box::pin(bring_back(job, journal, &source, &displaced)).await {
+            let attempt = async {
+                check_room(job, &displaced, is_almost_full).await?;
+                bring_back(job, journal, &source, &displaced).await
+            };
+            if let Err(error) = Box::pin(attempt).await {
                 // A failure lets the tasks start again, and they must find the data that they had.
                 if !journal.is_swapped() {
                     put_back(job, &displaced).await?;
@@ -124,6 +138,21 @@ pub(crate) async fn undelete(
 
     let _the_keeper_of_spares_retries = job.node.volumes().remove(&source).await;
     outcome_with(job, displaced).await
+}
+
+/// Fails if the data that an undelete displaces is on a disk where its spare would go within
+/// seconds. After an interrupted attempt, that data is in the spare already.
+async fn check_room(job: &Job, displaced: &str, is_almost_full: fn(&Path) -> bool) -> Result<()> {
+    for name in [job.operation.volume.as_str(), displaced] {
+        let data = local_directory(job, name).await?;
+        if data.is_some_and(|data| !disk::is_empty(&data) && is_almost_full(&data)) {
+            return Err(Error::new(
+                "the disk is almost full, so the present data of the volume could not be kept",
+            )
+            .hint("free space on that node and try again, or restore a backup"));
+        }
+    }
+    Ok(())
 }
 
 async fn bring_back(job: &Job, journal: &mut Journal, source: &str, displaced: &str) -> Result<()> {

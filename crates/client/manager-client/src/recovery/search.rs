@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use types::Refusal;
 use types::backup::Snapshot;
 use types::data_history::Standing;
-use types::generation::is_same_claim;
+use types::generation::{is_restored, is_same_claim};
 use types::message::NO_REPOSITORY;
 use types::snapshot_choice::choose;
 use wire::swarm::v1::recovered_volume::Source;
@@ -169,8 +169,13 @@ impl Listing {
 impl Offer<'_> {
     /// Whether the snapshot is of this volume, and not of an earlier one with the same name.
     fn is_own(&self) -> bool {
-        self.snapshot.standing == Standing::Restored
-            || is_same_claim(&self.snapshot.origin, &self.listing.origin)
+        let Listing { origin, snapshots, .. } = self.listing;
+        let is_of_claim = |snapshot: &Snapshot| is_same_claim(&snapshot.origin, origin);
+
+        // For a volume without a step of its own, a listing shows the restore of an earlier one.
+        let has_own_step = is_restored(origin) || snapshots.iter().any(is_of_claim);
+        is_of_claim(&self.snapshot)
+            || (self.snapshot.standing == Standing::Restored && has_own_step)
     }
 
     fn to_backup(&self, volume: &str, slot: u64) -> VolumeBackup {
@@ -221,6 +226,20 @@ mod tests {
         assert_eq!(chosen(&listings, &[]).unwrap(), "s3/a2");
         assert_eq!(chosen(&listings, &["b"]).unwrap(), "nas/b1");
         assert_eq!(chosen(&listings, &["a"]), None);
+    }
+
+    #[test]
+    fn the_restore_of_a_removed_volume_does_not_count_for_its_successor() {
+        let mut listings = [listing("s3", &[("a1", 1), ("a2", 2)])];
+        listings[0].snapshots[0].standing = Standing::Restored;
+        assert_eq!(chosen(&listings, &[]).unwrap(), "s3/a1");
+
+        listings[0].origin = "next".to_owned();
+        assert_eq!(chosen(&listings, &[]), None);
+
+        // The successor itself was restored from that snapshot.
+        listings[0].origin = "next.2.restored".to_owned();
+        assert_eq!(chosen(&listings, &[]).unwrap(), "s3/a1");
     }
 
     #[test]

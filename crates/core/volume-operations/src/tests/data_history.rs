@@ -102,6 +102,31 @@ fn a_restored_snapshot_is_planned_until_the_backup_that_the_restore_starts() {
 }
 
 #[test]
+fn a_restore_outranks_the_earlier_backups_of_another_slot_on_the_same_copy() {
+    let mut world = scheduled();
+    let good = world.stores("good", 9);
+    let before = world.now;
+    world.wait(SECOND);
+    world.restores(&good);
+    world.write(vec![Action::Create(Claim::new(ClaimId::MAX, "data", 2, node(2)).into())]);
+
+    for (time, expected) in [(before, "good"), (world.now, "other")] {
+        let mut copies = Copies::of(&world.state);
+        let backup = LastBackup {
+            slot: 2,
+            target: "offsite".to_owned(),
+            time,
+            is_dump: false,
+            snapshot: "other".to_owned(),
+            architecture: String::new(),
+            is_chosen: true,
+        };
+        copies.add_backup("data", backup);
+        assert_eq!(copies.on(node(2)).remove(0).backup.unwrap().snapshot, expected);
+    }
+}
+
+#[test]
 fn the_backup_after_a_restore_includes_only_the_restored_volumes_of_its_group() {
     let named = |name: &str| Mount { source: name.to_owned(), ..mount(&[("to", "offsite")]) };
     let mut world = World::new(&[], false);

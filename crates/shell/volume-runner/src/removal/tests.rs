@@ -114,9 +114,14 @@ impl Machine {
     }
 
     async fn undelete(&self) -> Result<OperationOutcome> {
+        self.undelete_on(|_| false).await
+    }
+
+    async fn undelete_on(&self, is_almost_full: fn(&Path) -> bool) -> Result<OperationOutcome> {
         let job = self.undelete_job();
         let mut journal = Journal::open(&self.node.dir, FIRST).unwrap();
-        Box::pin(undelete(&job, &mut journal, job.operation.as_undelete().unwrap())).await
+        let work = job.operation.as_undelete().unwrap();
+        Box::pin(undelete_with(&job, &mut journal, work, is_almost_full)).await
     }
 
     async fn prune(&self, is_almost_full: impl Fn(&Path) -> bool) -> Vec<String> {
@@ -214,6 +219,35 @@ async fn an_undelete_keeps_both_versions_after_a_power_cut_at_any_step() {
         );
         assert!(!machine.data(&spare_name("db", FIRST)).exists());
     }
+}
+
+#[tokio::test]
+async fn an_undelete_displaces_no_data_on_a_full_disk() {
+    for was_interrupted in [false, true] {
+        let machine = Machine::new();
+        Box::pin(remove(&machine.removal(FIRST))).await.unwrap();
+        machine.fill("new");
+        if was_interrupted {
+            let displaced = spare_name("db", SECOND);
+            set_aside(&machine.undelete_job(), &machine.data("db"), &displaced).await.unwrap();
+        }
+
+        let error = machine.undelete_on(|_| true).await.unwrap_err();
+        machine.prune(|_| true).await;
+
+        assert!(error.to_string().contains("almost full"), "{error}");
+        assert_eq!(machine.rows("db").as_deref(), Some("new"));
+    }
+}
+
+#[tokio::test]
+async fn an_undelete_that_displaces_nothing_works_on_a_full_disk() {
+    let machine = Machine::new();
+    Box::pin(remove(&machine.removal(FIRST))).await.unwrap();
+
+    machine.undelete_on(|_| true).await.unwrap();
+
+    assert_eq!(machine.rows("db").as_deref(), Some("old"));
 }
 
 #[tokio::test]
