@@ -497,6 +497,8 @@ fn the_next_kernel_is_not_stored_below_its_level() {
     let report = Report { kernel_without_drbd: "7.1".into(), ..world.node(1).reboot.report };
     assert!(!super::is_news(&world.cluster.state, id(1), &report));
 
+    // A real cluster never lowers its level, so its node would not have this field.
+    world.cluster.update(Node { spec_since: None, ..world.node(1) }).unwrap();
     world.report(1, |stored| *stored = report);
     assert_eq!(world.node(1).reboot.report.kernel_without_drbd, "");
 }

@@ -40,12 +40,14 @@ fn a_volume_is_new_only_if_nothing_in_the_cluster_knows_it() {
     let mut world = two_stacks();
     world.add_claim("claimed", 0, 1);
     world.edit_inventory(1, |inventory| inventory.local.extend(["reported".to_owned()]));
-    world.add_operation("listed", 0, 1, OperationKind::List);
+    let backup = OperationKind::Backup { method: types::backup::Method::Live, retention: None };
+    world.add_operation("backed-up", 0, 1, backup);
+    world.add_operation("unknown", 0, 1, OperationKind::List);
     world.deploy(service("db").with_mount(mounts::volume("mounted", &[])));
     world.edit_stack("blog", |stack| stack.owned.volumes.extend(["owned".to_owned()]));
 
     assert!(volumes::is_new_volume(&world.state, "unknown"));
-    for name in ["claimed", "reported", "listed", "mounted", "owned"] {
+    for name in ["claimed", "reported", "backed-up", "mounted", "owned"] {
         assert!(!volumes::is_new_volume(&world.state, name), "{name}");
     }
 }
