@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use cluster_state::State;
 use types::ingress::Ingress;
-use types::{Availability, Node, NodeState};
+use types::{Availability, Node, NodeRole, NodeState};
 
 /// The node label with the node's public addresses, separated by commas.
 pub const PUBLIC_ADDRESS_LABEL: &str = "swarm.public-address";
@@ -47,6 +47,14 @@ impl fmt::Display for Ineligible {
 /// Returns whether the constraints of the ingress select the node. They never select a witness.
 pub fn is_entry(ingress: &Ingress, node: &Node) -> bool {
     !node.is_witness() && constraint::check_all(&ingress.settings.constraints, node)
+}
+
+/// Returns whether nothing about a node suggests that visitors can connect to it: it is a worker
+/// behind NAT without a public address. By default, such a node is an entry node like all others.
+pub fn is_hidden_from_visitors(node: &Node) -> bool {
+    node.role == NodeRole::Worker
+        && node.is_behind_nat()
+        && !node.spec.annotations.labels.contains_key(PUBLIC_ADDRESS_LABEL)
 }
 
 /// Checks whether a node may receive visitors.

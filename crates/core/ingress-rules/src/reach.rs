@@ -14,8 +14,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use cluster_state::State;
 use ingress_entry::eligibility::{PUBLIC_ADDRESS_LABEL, is_connected, is_entry};
 use ingress_routes::Peer;
-use types::ingress::{Ingress, Proxy};
-use types::{Capability, Node, NodeId, NodeRole, NodeState};
+use types::ingress::{Ingress, IngressSettings, Proxy};
+use types::{Capability, Node, NodeId, NodeState};
+
+pub use ingress_entry::eligibility::is_hidden_from_visitors;
 
 /// The number of entry nodes that a message names.
 const NAMED_MAX: usize = 3;
@@ -89,12 +91,14 @@ fn entry_nodes(state: &State) -> impl Iterator<Item = &Node> {
     })
 }
 
-/// Returns whether nothing suggests that visitors can connect to a node: it is a worker behind NAT
-/// without a public address. By default, such a node is an entry node like all others.
-pub fn is_hidden_from_visitors(node: &Node) -> bool {
-    node.role == NodeRole::Worker
-        && node.is_behind_nat()
-        && !node.spec.annotations.labels.contains_key(PUBLIC_ADDRESS_LABEL)
+/// Returns whether visitors may enter at an entry node. They also may at a hidden one, if the
+/// operator has chosen the entry nodes, or trusts a proxy, which may be a tunnel that ends there.
+fn may_have_visitors(state: &State, entry: &Node) -> bool {
+    let has_chosen_ways_in = |settings: &IngressSettings| {
+        !settings.constraints.is_empty() || !settings.trusted_proxies.is_empty()
+    };
+    !is_hidden_from_visitors(entry)
+        || state.enabled_ingress().is_some_and(|ingress| has_chosen_ways_in(&ingress.settings))
 }
 
 /// Returns whether no visitor can reach the tasks of a node, because every entry node that has
@@ -103,7 +107,7 @@ pub fn is_cut_off(state: &State, unreached: &Unreached<'_>) -> bool {
     let has_reported = |entry: &Node| unreached.entries.iter().any(|other| other.id == entry.id);
 
     let mut with_visitors =
-        entry_nodes(state).filter(|entry| !is_hidden_from_visitors(entry)).peekable();
+        entry_nodes(state).filter(|entry| may_have_visitors(state, entry)).peekable();
     with_visitors.peek().is_some() && with_visitors.all(has_reported)
 }
 
@@ -123,6 +127,20 @@ impl Unreached<'_> {
 
     /// Says what the operator can do about it.
     pub fn remedy(&self, state: &State) -> String {
+        let repair = self.repair(state);
+        if may_have_visitors(state, self.node) {
+            return repair;
+        }
+
+        let name = state.node_name(self.node.id);
+        format!(
+            "{repair}; if visitors enter at {name} itself, put its public address into its label \
+             {PUBLIC_ADDRESS_LABEL}"
+        )
+    }
+
+    /// Says how to open a way to the node.
+    fn repair(&self, state: &State) -> String {
         let name = state.node_name(self.node.id);
         let port = self.port;
         if !self.node.is_behind_nat() {

@@ -33,6 +33,8 @@ impl AvoidedNodes {
             Change::Node(diff) => _ = self.changed.insert(diff.latest().id),
             Change::Inventory(diff) => _ = self.changed.insert(diff.latest().id),
             Change::Proxy(diff) => _ = self.changed.insert(diff.latest().id),
+            // Its constraints decide whose reports count.
+            Change::Ingress(_) => self.changed.extend(&self.reporters),
             _ => {}
         }
     }

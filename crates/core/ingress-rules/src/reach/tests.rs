@@ -56,12 +56,16 @@ fn with_state(mut node: Node, state: NodeState) -> Node {
 }
 
 fn cluster_of(nodes: &[Node]) -> State {
+    cluster_with(enabled_ingress(), nodes)
+}
+
+fn cluster_with(ingress: Ingress, nodes: &[Node]) -> State {
     let cluster = Cluster {
         feature_level: types::level::NEWEST,
         ..Cluster::new(ClusterId::MIN, ClusterSpec::default())
     };
     let rows = nodes.iter().flat_map(|node| [node.clone().into(), running_proxy(node.id).into()]);
-    let objects = [cluster.into(), enabled_ingress().into()].into_iter().chain(rows);
+    let objects = [cluster.into(), ingress.into()].into_iter().chain(rows);
     test_state::state_with(Timestamp::ZERO, objects)
 }
 
@@ -108,6 +112,21 @@ fn a_node_is_cut_off_only_if_every_entry_node_with_visitors_reports_it() {
     let mut forwarded = at_home(2, &[]);
     forwarded.spec.annotations.labels.insert(PUBLIC_ADDRESS_LABEL.into(), "192.0.2.2".into());
     assert!(!is_second_cut_off(&[public(1, &[2]), forwarded]));
+}
+
+#[test]
+fn a_worker_behind_nat_serves_its_own_visitors_if_it_is_chosen_or_may_have_a_tunnel() {
+    let (mut tunneled, mut chosen) = (enabled_ingress(), enabled_ingress());
+    tunneled.settings.trusted_proxies.push("172.16.0.0/12".to_owned());
+    chosen.settings.constraints.push("node.hostname!=n3".to_owned());
+
+    for (ingress, is_hidden) in [(enabled_ingress(), true), (tunneled, false), (chosen, false)] {
+        let state = cluster_with(ingress, &[public(1, &[2]), at_home(2, &[])]);
+        let found = &unreached(&state)[&id(2)];
+
+        assert_eq!(is_cut_off(&state, found), is_hidden);
+        assert_eq!(found.remedy(&state).contains("swarm.public-address"), is_hidden);
+    }
 }
 
 #[test]
