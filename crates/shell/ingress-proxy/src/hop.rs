@@ -245,7 +245,8 @@ impl HopClient {
         // A tunnel needs an HTTP/1.1 connection of its own.
         if head.headers.contains_key(UPGRADE) {
             let connect = async { upstream::http1(self.open(tls::HTTP1).await?).await };
-            let mut sender = Box::pin(connect).await?;
+            let connected = Box::pin(timeout(CONNECT_TIMEOUT, connect)).await;
+            let mut sender = connected.unwrap_or(Err(Cause::NodeUnreachable))?;
             return Ok((check_response(sender.send(head, payload.body()).await)?, None));
         }
 
@@ -316,5 +317,38 @@ impl Reservations {
 
     pub(crate) fn sweep(&self) {
         lock(&self.held).retain(|_, reservation| reservation.since.elapsed() < RESERVATION_TIMEOUT);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, TcpListener};
+
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn all_ways_to_a_silent_node_share_the_timeout_of_a_websocket() {
+        let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let address = silent.local_addr().unwrap();
+        let peer = ingress_routes::Peer {
+            address,
+            other_addresses: vec![address; 8],
+            tunnel_address: None,
+            fingerprint: String::new(),
+            is_entry: false,
+            is_expected: true,
+        };
+        let link = HopClient::new(&peer, &tls::generate_identity().unwrap());
+        let (head, ()) =
+            Request::get("/").header(UPGRADE, "websocket").body(()).unwrap().into_parts();
+        let target = HeaderValue::from_static("task 80 http");
+
+        let began_at = Instant::now();
+        let sent = link.send(&target, Box::new(head), &Payload::Whole(Bytes::new())).await;
+
+        assert!(matches!(sent, Err(Cause::NodeUnreachable)));
+        assert_eq!(began_at.elapsed().as_secs(), CONNECT_TIMEOUT.as_secs());
     }
 }
