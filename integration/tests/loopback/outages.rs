@@ -68,8 +68,9 @@ fn commands_whose_work_outlasts_an_outage_exit_with_3_or_wait_for_their_timeout(
     })?;
 
     // A test cannot choose the moment at which an answer is lost, so it only runs these hints.
-    let of_deploy = advice("`swarmctl compose -p {stack} history {number}` describes it");
-    of_deploy.with(&["shop", "1"]).run(&mut cluster, 0)?;
+    let of_deploy =
+        advice("`swarmctl compose -p {stack} history` shows whether the release has begun");
+    of_deploy.with(&["shop"]).run(&mut cluster, 0)?;
     let of_rollback = advice("`swarmctl compose history` shows whether the rollback has begun");
     of_rollback.in_project(&path).run(&mut cluster, 0).map(drop)
 }
