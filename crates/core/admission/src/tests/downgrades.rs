@@ -78,3 +78,17 @@ fn only_the_upgrade_of_a_database_is_warned_of_its_automatic_rollback() {
     assert_eq!(upgrade("postgres"), [Effect::FailureActionDowngrades]);
     assert_eq!(upgrade("gitea"), []);
 }
+
+#[test]
+fn without_a_record_an_older_image_is_a_downgrade_only_on_data() {
+    let stateless = |image| service("shop_db").with_image(image);
+    let mut world = World::with_nodes(1);
+    world.deploy(stateless("postgres:16"));
+    world.start_task("shop_db", 1, 1);
+    assert_eq!(effects(&world, &stateless("postgres:15"), UpdateState::Updating), []);
+
+    let mut world = written_by("postgres:16");
+    world.edit(&world.claim("data"), |claim| claim.writers.clear());
+    let found = effects(&world, &db("postgres:15"), UpdateState::Updating);
+    assert_eq!(found, [Effect::ImageDowngraded]);
+}

@@ -140,3 +140,15 @@ fn a_path_of_the_project_remembers_its_volume_also_after_an_edit_of_the_mount() 
     assert_eq!((writers[0].source.as_str(), writers[0].image.as_str()), ("./old", ""));
     assert_eq!(world.claim("new").former_writers, []);
 }
+
+#[test]
+fn a_service_that_has_always_written_to_the_data_does_not_clear_the_mark_of_another() {
+    let worker = service("shop_worker").with_mount(volume("old", &[]));
+    let mut world = running(db("pg:16", "old"));
+    deploy(&mut world, worker.clone());
+    deploy(&mut world, db("pg:16", "new"));
+
+    deploy(&mut world, worker.with_image("app:2"));
+
+    assert_eq!(left_by(&world, "old").as_deref(), Some("shop_db"));
+}

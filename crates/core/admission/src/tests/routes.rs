@@ -165,3 +165,14 @@ fn routes_that_lead_around_a_login_or_do_nothing_get_a_warning() {
         warnings(&world, &unprotected)[0].contains("shares route c.test with other middleware")
     );
 }
+
+#[test]
+fn a_route_beside_a_login_is_not_reported_as_closed() {
+    let problem = |open: &str| {
+        let spec = routed("web", &[open, &format!("a.test/admin:80,{LOGIN}")]);
+        routes::bypass_problem(&spec, &open.parse().unwrap())
+    };
+
+    assert!(problem("a.test/admin/api:8080").is_none());
+    assert!(problem("a.test:80").is_none());
+}

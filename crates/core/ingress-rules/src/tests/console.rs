@@ -43,3 +43,13 @@ fn only_managers_that_are_up_serve_the_console() {
     world.edit_node(2, |node| node.status.state = types::NodeState::Down);
     assert_eq!(console::servers(&world.state).count(), 0);
 }
+
+#[test]
+fn the_secret_with_the_certificate_of_the_console_cannot_be_removed() {
+    let mut world = with_ingress();
+    let published = Console { host: "console.test".into(), certificate: Some("tls".into()) };
+    world.edit_ingress(|ingress| ingress.console = Some(published));
+
+    assert_refused(console::check_removal(&world.state, "TLS"), "certificate of the web console");
+    assert!(console::check_removal(&world.state, "other").is_ok());
+}

@@ -6,8 +6,8 @@ use types::network::NetworkAttachmentConfig;
 use types::{NetworkId, ServiceId};
 
 use super::*;
-use crate::auth_service::bindings;
 use crate::auth_service::check::{Deploy, check_new_service};
+use crate::auth_service::{Resolver, bindings};
 
 fn protected(name: &str, login_host: &str) -> ServiceSpec {
     routed(name, &[&format!("a.test:80,forward-auth=http://{login_host}:9091/")])
@@ -174,4 +174,57 @@ fn a_namesake_of_the_bound_service_cannot_join_the_stack() {
     assert_eq!(refusals("shop_auth"), (1, true));
     assert_eq!(refusals("shop_db"), (0, false));
     assert_eq!(refusals("blog_auth"), (0, false));
+}
+
+fn needs_confirmation(world: &World, name: &str) -> bool {
+    world.service(name).guards.bindings["auth"].is_guess
+}
+
+#[test]
+fn a_guess_needs_one_confirmation_which_outlasts_a_removal() {
+    let (mut world, network) = with_portal();
+    let web = on_network(protected("shop_web", "auth"), network, "web");
+    deploy(&mut world, web.clone());
+    remove(&mut world, "shop_web");
+    deploy(&mut world, web.clone());
+    assert!(needs_confirmation(&world, "shop_web"));
+    let providers = Resolver::new(&world.state).providers(&world.service("shop_web"));
+    assert_eq!(providers, ["sso_portal".to_owned()].into());
+
+    deploy(&mut world, web.clone().with_label(&format!("{LOGIN_LABEL_PREFIX}auth"), "sso_portal"));
+    assert!(!needs_confirmation(&world, "shop_web"));
+
+    remove(&mut world, "shop_web");
+    deploy(&mut world, web);
+    assert!(!needs_confirmation(&world, "shop_web"));
+}
+
+#[test]
+fn a_service_keeps_a_binding_for_as_long_as_it_can_roll_back_to_its_url() {
+    let (mut world, network) = with_portal();
+    let before = world.state.clone();
+    deploy(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
+    let is_bound = |world: &World| world.service("shop_web").guards.bindings.contains_key("auth");
+    assert!(Deploy::new(&before, &world.state).refusals(&world.service("shop_web")).is_empty());
+
+    deploy(&mut world, service("shop_web"));
+    assert!(is_bound(&world));
+
+    deploy(&mut world, service("shop_web").with_image("app:2"));
+    assert!(!is_bound(&world));
+}
+
+/// A deployer's write may change the bindings of another stack's service, but nothing else of it.
+#[test]
+fn a_change_of_bindings_is_told_from_any_other_change() {
+    let (mut world, network) = with_portal();
+    let id = store(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
+    let waiting = world.service("shop_web");
+    world.write(|draft| bindings::bind_deployed(draft, id)).unwrap();
+    let bound = world.service("shop_web");
+    world.deploy(service("shop_web"));
+
+    assert!(bindings::is_only_change(&waiting, &bound));
+    assert!(!bindings::is_only_change(&bound, &bound));
+    assert!(!bindings::is_only_change(&waiting, &world.service("shop_web")));
 }

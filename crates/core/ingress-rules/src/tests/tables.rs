@@ -1,12 +1,12 @@
 //! No request reaches a task without the protection that the task was deployed with.
 
-use cluster_state::Key;
+use cluster_state::{Action, Key, Step};
 use ingress_routes::Target;
 use types::ingress::Maintenance;
-use types::{Service, TaskId, TaskState};
+use types::{Claim, ClaimId, Service, ServiceId, TaskId, TaskState};
 
 use super::*;
-use crate::{route_files, server_urls, table, task_routes};
+use crate::{route_files, rule_keys, server_urls, table, task_routes};
 
 const LAN: &str = "allow=10.0.0.0/8";
 
@@ -209,4 +209,29 @@ fn a_url_leads_neither_to_a_port_of_the_cluster_nor_to_a_link_local_address() {
         assert_refused(check(&format!("http://192.0.2.1:{port}")), "a port of the cluster");
     }
     assert_refused(check("http://169.254.1.1:8080"), "link-local");
+}
+
+#[test]
+fn tables_are_rebuilt_for_every_change_that_could_open_or_close_a_route() {
+    let (world, task) = running(&["a.test:80"]);
+    let routed = table::routed(&world.state);
+    let is_noticed = |action: Action| {
+        let mut state = world.state.clone();
+        let commit = test_state::commit(&mut state, world.now, [Step::unguarded(action)]);
+        commit.changes.iter().any(|change| table::is_affected_by(change, &routed))
+    };
+
+    assert!(is_noticed(Action::Remove(Key::Task(task))));
+    assert!(is_noticed(Action::Remove(Key::Proxy(node_id(2)))));
+    assert!(is_noticed(Action::Create(Service::new(ServiceId::MIN, service("auth")).into())));
+    assert!(!is_noticed(Action::Create(Claim::new(ClaimId::MIN, "data", 1, node_id(1)).into())));
+}
+
+#[test]
+fn others_see_a_rule_without_its_keys_and_nothing_of_an_invalid_one() {
+    let shown = rule_keys::hide_in_label("Host(`a.test`) && Header(`X-Key`, `hunter2`)");
+
+    assert!(shown.contains("a.test") && !shown.contains("hunter2"), "{shown}");
+    assert_eq!(rule_keys::hide_in_label("Header(`X-Key`, `hunter2`"), "<hidden>");
+    assert!(!rule_keys::hide_in_problem("its rule is invalid: near hunter2").contains("hunter2"));
 }

@@ -164,3 +164,16 @@ fn a_surplus_member_may_stop_whatever_the_others_do() {
 
     assert_eq!(obstacle(&world, third, Purpose::Update), None);
 }
+
+#[test]
+fn an_ending_set_has_the_members_that_it_had_and_no_other_service() {
+    let (mut world, [first, _, _]) = healthy_set();
+    world.deploy(specs::service("web"));
+    world.deploy(database("db", 3, "true").with(|spec| spec.options.members = None));
+
+    let task = world.task(first);
+    let members = Set::of_task(&world.state, &task).unwrap().members;
+
+    let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
+    assert_eq!(names, ["db-1", "db-2", "db-3"]);
+}

@@ -1,7 +1,10 @@
 //! Which secrets, volumes and images belong to a stack, and what an adoption adds.
 
-use cluster_state::Key;
+use std::sync::Arc;
+
+use cluster_state::{Diff, Key};
 use types::access::Owned;
+use types::image::{ProjectBuild, StoredImage};
 use types::operation::OperationKind;
 
 use super::*;
@@ -132,4 +135,20 @@ fn the_plain_name_of_an_image_is_exposed_while_another_stack_can_return_to_it() 
     world.deploy(service("blog_web"));
 
     assert!(images::is_name_exposed(&world.state, &reference));
+}
+
+#[test]
+fn a_project_is_a_builder_only_in_the_change_that_gives_it_the_image() {
+    let mut world = two_stacks();
+    let unbuilt = world.push_image("shop-web:1");
+    let mut built = StoredImage::clone(&unbuilt);
+    let tagged = ProjectBuild { tagged_at: Some(world.now), ..ProjectBuild::default() };
+    built.builds.extend([("shop".into(), tagged), ("blog".into(), ProjectBuild::default())]);
+    let built = Arc::new(built);
+
+    let first = Diff { old: Some(unbuilt), new: Some(built.clone()) };
+    let later = Diff { old: Some(built.clone()), new: Some(built) };
+
+    assert_eq!(images::builders(&first), ["shop"]);
+    assert!(images::builders(&later).is_empty());
 }
