@@ -123,3 +123,25 @@ fn labels_need_the_grant_of_their_host_and_lose_their_route_with_it() {
     // A refusal that the service already has does not block its other changes.
     deploy(&mut world, router("shop_web", "shop.test").with_replicas(2)).unwrap();
 }
+
+#[test]
+fn removing_a_traefik_service_opens_no_router_that_it_has_kept_closed() {
+    let mut world = serving_labels();
+    let proxy = service("edge_traefik").with_image("traefik:v3").with_container(|container| {
+        container.args = vec![
+            "--entrypoints.web.address=:80".to_owned(),
+            "--entrypoints.web.http.middlewares=missing@file".to_owned(),
+        ];
+    });
+    let is_closed = |world: &World| routes(world, "web").iter().all(Route::is_protected);
+    deploy(&mut world, router("web", "a.test")).unwrap();
+    deploy(&mut world, proxy).unwrap();
+    assert!(is_closed(&world));
+
+    let before = world.state.clone();
+    let id = world.service("edge_traefik").id;
+    world.remove(Key::Service(id));
+    world.write(|draft| follow(draft, &before, id)).unwrap();
+
+    assert!(is_closed(&world), "{:?}", routes(&world, "web"));
+}

@@ -161,6 +161,7 @@ fn no_secret_replaces_the_certificate_of_a_site_unless_it_is_usable() {
         check_certificate(&world.state, None, &spec, spec.options.routes.values().next().unwrap())
     };
 
+    assert_eq!(crate::certificate_secrets::users(&world.state, "local").count(), 1);
     assert_eq!(check("local"), Ok(()));
     assert_refused(check("missing"), "does not exist");
     assert_refused(check("tls"), "secret \"tls\"");

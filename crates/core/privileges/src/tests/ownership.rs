@@ -85,7 +85,10 @@ fn an_adoption_takes_the_labelled_objects_and_no_volume_that_others_use() {
 
 #[test]
 fn an_admins_image_is_shared_once_the_stack_that_it_is_named_after_runs_it() {
-    let mut world = two_stacks();
+    let mut world = World::with_nodes(1);
+    world.push_image("unrelated:1");
+    world.edit_stack("shop", |_| {});
+    world.edit_stack("blog", |_| {});
     let running = web().with_image(&world.push_image("shop-web:1").reference());
     assert_refused(check(&world, &running), "ask an admin to deploy the image to stack shop once");
     assert_refused(

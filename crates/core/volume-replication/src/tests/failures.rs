@@ -158,6 +158,10 @@ fn only_drbd_decides_between_two_copies_that_are_both_in_doubt() {
     assert_eq!(phase(&world), GroupPhase::Fencing);
     assert_has(&problem(&world), "the copy on node n1 is not known to be current");
 
+    // A current standby that may yet isolate itself needs no handshake.
+    report_copy(&mut world, 2, lose_peer);
+    assert_eq!(phase(&world), GroupPhase::Fencing);
+
     report_copy(&mut world, 2, in_doubt);
     assert_eq!(phase(&world), GroupPhase::Syncing);
 
@@ -234,4 +238,8 @@ fn a_standby_is_replaced_after_ten_minutes_and_its_copy_stays_until_the_new_one_
     assert_eq!(phase(&world), GroupPhase::Paired);
     assert!(orders(&world.state, node_id(2))[0].is_obsolete);
     assert!(!orders(&world.state, node_id(3))[0].is_obsolete);
+
+    // Both nodes must have seen that the copies are in sync.
+    report_copy(&mut world, 3, lose_peer);
+    assert!(!orders(&world.state, node_id(2))[0].is_obsolete);
 }
