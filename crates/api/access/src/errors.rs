@@ -12,13 +12,14 @@ use super::Principal;
 use super::mask::HIDDEN;
 
 /// The openings of errors that quote nothing hidden before their first colon and space.
-const PUBLIC_OPENINGS: [&str; 20] = [
+const PUBLIC_OPENINGS: [&str; 21] = [
     message::NON_ZERO_EXIT,
     message::OUT_OF_MEMORY,
     message::UNHEALTHY,
     message::STOPPED,
     message::STOPPED_FOR_DISK,
     message::REFUSED_FOR_DISK,
+    message::REFUSED_AFTER_FULL_DISK,
     message::INTERRUPTED,
     message::LOST,
     message::VANISHED,

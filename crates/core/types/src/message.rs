@@ -34,6 +34,9 @@ pub const STOPPED_FOR_DISK: &str = "stopped because its node's disk is almost fu
 /// Begins the error of a task of a copy that its node does not start, to protect a disk.
 pub const REFUSED_FOR_DISK: &str = "not started because its node's disk is almost full";
 
+/// Begins the error of a task of a copy whose service was on its node when a disk became full.
+pub const REFUSED_AFTER_FULL_DISK: &str = "not started because it may have filled its node's disk";
+
 /// Begins the error of a task whose container was stopped through its engine.
 pub const STOPPED: &str = "its container was told to stop";
 

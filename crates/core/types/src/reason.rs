@@ -128,7 +128,8 @@ impl TaskStatus {
 
     /// Returns whether a node has stopped or refused the task of a copy to protect a disk.
     pub fn has_lacked_disk(&self) -> bool {
-        self.was_stopped_for_disk() || self.err.starts_with(message::REFUSED_FOR_DISK)
+        let refusals = [message::REFUSED_FOR_DISK, message::REFUSED_AFTER_FULL_DISK];
+        self.was_stopped_for_disk() || refusals.iter().any(|refusal| self.err.starts_with(refusal))
     }
 
     /// Returns whether the task's node has seen that it has changed no existing file of its data.

@@ -1,6 +1,7 @@
 //! Creates, starts, watches, stops and removes the containers of tasks.
 
 mod disk_guard;
+mod disk_reclaim;
 mod early_checks;
 mod exit_cause;
 mod first_start;
@@ -42,6 +43,7 @@ use types::naming::task_name;
 use types::task::ContainerStatus;
 use types::{NodeId, TaskId};
 
+pub(crate) use self::disk_reclaim::ServiceVersion;
 use self::shared_network::joined_container;
 use self::volumes::ImageVolumes;
 use crate::attach::{self, Proxy};
@@ -110,6 +112,7 @@ pub(crate) struct Lifecycle {
     /// The engine's CPUs in billionths, as of the last `/info`.
     nano_cpus: AtomicI64,
     last_disk_check: disk_guard::LastCheck,
+    disk_suspects: disk_reclaim::Suspects,
 }
 
 /// The result of an attempt to create a container.
@@ -142,6 +145,7 @@ impl Lifecycle {
             has_selinux: AtomicBool::new(true),
             is_rootless: AtomicBool::new(false),
             last_disk_check: disk_guard::LastCheck::default(),
+            disk_suspects: disk_reclaim::Suspects::default(),
             nano_cpus: AtomicI64::new(0),
         }
     }
@@ -203,7 +207,11 @@ impl Lifecycle {
     // === create ===
 
     pub(crate) async fn prepare(self: &Arc<Self>, run: &TaskRun) -> Result<(), ExecError> {
-        Box::pin(self.check_room_for_copy(run)).await?;
+        let prepare = Box::pin(self.pull_and_create(run));
+        Box::pin(self.while_copy_has_room(run, prepare)).await
+    }
+
+    async fn pull_and_create(self: &Arc<Self>, run: &TaskRun) -> Result<(), ExecError> {
         let mut expanded = executor::expand(run)?;
         expanded.image = types::image::engine_name(&expanded.image);
         let options = spec::run::allowed(&expanded, &self.offer)?;

@@ -8,6 +8,7 @@ use tokio::sync::{Notify, OwnedMutexGuard, watch};
 use types::task::ContainerStatus;
 use types::{TaskId, Timestamp};
 
+use crate::lifecycle::ServiceVersion;
 use crate::volumes::baseline::Baseline;
 
 /// The tasks that this executor has been called for.
@@ -47,6 +48,8 @@ pub(crate) struct Observed {
     pub(crate) has_lost_owner: bool,
     /// It belongs to a preview or a drill.
     pub(crate) is_copy: bool,
+    /// The service of a copy that this process has started.
+    pub(crate) service: Option<ServiceVersion>,
     /// It was killed to protect a disk.
     pub(crate) has_yielded_disk: bool,
     /// Its task has ended.
@@ -186,13 +189,9 @@ impl TaskTable {
         members.map(|(task, entry)| (*task, entry.clone())).collect()
     }
 
-    /// Returns the tasks of previews and drills that have started, and not ended.
-    pub(crate) fn running_copies(&self) -> Vec<Arc<Entry>> {
-        let is_running = |entry: &&Arc<Entry>| {
-            let observed = entry.observed();
-            observed.is_copy && !observed.is_terminated
-        };
-        self.lock().values().filter(is_running).cloned().collect()
+    /// Returns the tasks of previews and drills that have started, including those that have ended.
+    pub(crate) fn copies(&self) -> Vec<Arc<Entry>> {
+        self.lock().values().filter(|entry| entry.observed().is_copy).cloned().collect()
     }
 
     pub(crate) fn has_ended_tasks(&self) -> bool {

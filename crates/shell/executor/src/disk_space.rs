@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use nix::sys::statvfs::{FsFlags, statvfs};
 
 /// A disk is reported below this percentage of free bytes or inodes.
-const FULL_BELOW: u64 = 10;
+pub const FULL_BELOW: u64 = 10;
 
 /// A full disk is reported until this percentage is free, so that the report does not flap.
 const FULL_UNTIL: u64 = 12;

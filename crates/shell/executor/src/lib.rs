@@ -29,6 +29,7 @@ mod expand;
 mod images;
 mod labels;
 mod log;
+pub mod preallocation;
 mod signal;
 mod status;
 mod task_run;

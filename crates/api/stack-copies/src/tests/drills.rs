@@ -490,6 +490,7 @@ fn a_drill_that_is_ended_for_memory_or_disk_is_skipped() {
         (TaskState::Failed, child_killed.as_str(), "skipped"),
         (TaskState::Failed, STOPPED_FOR_DISK, "skipped"),
         (TaskState::Rejected, REFUSED_FOR_DISK, "skipped"),
+        (TaskState::Rejected, types::message::REFUSED_AFTER_FULL_DISK, "skipped"),
         (TaskState::Failed, "task: non-zero exit (137)", "failed"),
     ] {
         let mut world = World::new();

@@ -8,14 +8,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bollard::models::ContainerSummary;
-use executor::disk_space::shortage;
+use executor::disk_space::{FULL_BELOW, shortage};
 use executor::{ExecError, TaskRun};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use types::copies::{PARENT_LABEL, STOP_BELOW_PERCENT, is_copy};
-use types::message::REFUSED_FOR_DISK;
+use types::message::{REFUSED_AFTER_FULL_DISK, REFUSED_FOR_DISK};
 
-use super::{KILL_TIMEOUT, Lifecycle};
+use super::{KILL_TIMEOUT, Lifecycle, ServiceVersion};
 use crate::disk::{SIZE_MAX, engine_dirs, is_short};
 use crate::inspect::Phase;
 use crate::tasks::Entry;
@@ -55,22 +55,43 @@ impl Lifecycle {
         dirs.iter().any(|dir| shortage(dir, STOP_BELOW_PERCENT, SIZE_MAX).is_some())
     }
 
-    /// Refuses the task of a copy while a disk is short.
-    pub(super) async fn check_room_for_copy(&self, run: &TaskRun) -> Result<(), ExecError> {
+    /// Runs the preparation of a task. That of a copy is refused while a disk is short, and is
+    /// dropped if one becomes short, which makes the engine cancel the pull of its image.
+    pub(super) async fn while_copy_has_room(
+        &self,
+        run: &TaskRun,
+        prepare: impl Future<Output = Result<(), ExecError>>,
+    ) -> Result<(), ExecError> {
         if !is_copy(&run.task.service_spec) {
-            return Ok(());
+            return prepare.await;
         }
-        if is_any_short(&self.guarded_dirs().await, START_FROM_PERCENT).await {
+        if self.disk_suspects.contains(&run.task) {
             return Err(ExecError::rejected(format!(
-                "{REFUSED_FOR_DISK}: previews and drills need {START_FROM_PERCENT}% of it free"
+                "{REFUSED_AFTER_FULL_DISK}: deploy a change of the service to start it again"
             )));
         }
-        Ok(())
+
+        let dirs = self.guarded_dirs().await;
+        let becomes_short = async {
+            while !is_any_short(&dirs, STOP_BELOW_PERCENT).await {
+                sleep(CHECK_PERIOD).await;
+            }
+        };
+        if !is_any_short(&dirs, START_FROM_PERCENT).await {
+            tokio::select! {
+                prepared = prepare => return prepared,
+                () = becomes_short => {}
+            }
+        }
+        Err(ExecError::rejected(format!(
+            "{REFUSED_FOR_DISK}: previews and drills need {START_FROM_PERCENT}% of it free"
+        )))
     }
 
     /// Begins to watch the disks if a task that is about to start belongs to a copy.
     pub(super) fn guard_if_copy(&self, entry: &Entry, run: &TaskRun) {
         if is_copy(&run.task.service_spec) {
+            entry.observed().service = ServiceVersion::of(&run.task);
             self.guard(entry);
         }
     }
@@ -95,15 +116,36 @@ impl Lifecycle {
             self.tasks.copy_started.notified().await;
             let mut dirs = Vec::new();
 
-            while let copies @ [_, ..] = &self.tasks.running_copies()[..] {
+            // One check follows the end of the last task, which may have filled a disk and exited.
+            loop {
+                let is_last_check = !self.tasks.copies().iter().any(|entry| is_running(entry));
                 if dirs.is_empty() {
                     dirs = self.guarded_dirs().await;
                 }
                 self.last_disk_check.note(&dirs);
                 if is_any_short(&dirs, STOP_BELOW_PERCENT).await {
-                    join_all(copies.iter().map(|entry| self.kill_for_disk(entry))).await;
+                    self.make_copies_yield(&dirs).await;
+                }
+                if is_last_check {
+                    break;
                 }
                 sleep(CHECK_PERIOD).await;
+            }
+        }
+    }
+
+    /// Kills the copies. If a disk is full all the same, it takes back what they have claimed.
+    async fn make_copies_yield(&self, dirs: &[PathBuf]) {
+        let copies = self.tasks.copies();
+        let running = copies.iter().filter(|entry| is_running(entry));
+        join_all(running.map(|entry| self.kill_for_disk(entry))).await;
+
+        if is_any_short(dirs, FULL_BELOW).await {
+            self.disk_suspects.add(&copies);
+            self.release_preallocated(&copies).await;
+
+            if is_any_short(dirs, STOP_BELOW_PERCENT).await {
+                self.remove_ended(&copies).await;
             }
         }
     }
@@ -125,6 +167,10 @@ impl Lifecycle {
             _ => Vec::new(),
         }
     }
+}
+
+fn is_running(entry: &Entry) -> bool {
+    !entry.observed().is_terminated
 }
 
 async fn is_any_short(dirs: &[PathBuf], percent: u64) -> bool {
