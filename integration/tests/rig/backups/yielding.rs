@@ -146,7 +146,10 @@ fn assert_the_node_frees_the_space_after(fill: &str) -> Result<()> {
     let rig = cluster.rig()?;
     let manager = ctl(&cluster, 0, "node ls -q --filter role=manager")?.ok()?;
     ctl(&cluster, 0, &format!("node update --availability drain {}", manager.trim()))?.ok()?;
-    deploy(&cluster, false, "sleep 900")?;
+
+    // Production takes the last blocks, so that the engine cannot save anything either.
+    let write = "while :; do head -c 100000 /dev/zero >> /data/log; usleep 20000; done";
+    deploy(&cluster, false, write)?;
     deploy(&cluster, true, &format!("echo row > /data/rows; {WAIT_FOR_START}; {fill}; sleep 900"))?;
     let production = rig.containers(WORKER, "shop_app")?;
 

@@ -143,10 +143,7 @@ impl Lifecycle {
         if is_any_short(dirs, FULL_BELOW).await {
             self.disk_suspects.add(&copies);
             self.release_preallocated(&copies).await;
-
-            if is_any_short(dirs, STOP_BELOW_PERCENT).await {
-                self.remove_ended(&copies).await;
-            }
+            self.remove_ended(&copies).await;
         }
     }
 

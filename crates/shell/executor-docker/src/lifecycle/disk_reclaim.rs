@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bollard::query_parameters::RemoveContainerOptionsBuilder;
-use executor::{VolumeStorage, Volumes, preallocation};
+use executor::{VolumeStorage, VolumeUser, Volumes, preallocation};
 use futures_util::future::join_all;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -63,8 +63,11 @@ impl Suspects {
 }
 
 impl Lifecycle {
-    /// Frees the unwritten blocks in the volumes of these tasks, which have been killed.
+    /// Frees the unwritten blocks in the volumes of these tasks, once the kills have ended them.
     pub(super) async fn release_preallocated(&self, copies: &[Arc<Entry>]) {
+        let ends = join_all(copies.iter().map(|entry| wait_for_end(entry)));
+        let _others_keep_their_space = timeout(EXIT_TIME, ends).await;
+
         let names = join_all(copies.iter().map(|entry| self.writable_volumes(entry))).await;
         let names: BTreeSet<_> = names.into_iter().flatten().collect();
 
@@ -77,11 +80,11 @@ impl Lifecycle {
         .await;
     }
 
-    /// Removes the containers of these tasks. That is the only way to free their own files which
-    /// works with every image store.
+    /// Removes the containers of those tasks that have ended. That is the only way to free their
+    /// own files which works with every image store, and it corrects the engine's list.
     pub(super) async fn remove_ended(&self, copies: &[Arc<Entry>]) {
         join_all(copies.iter().map(|entry| async move {
-            let has_ended = timeout(EXIT_TIME, wait_for_end(entry)).await.is_ok();
+            let has_ended = entry.observed().is_terminated;
             let Some(container) = entry.container().filter(|_| has_ended) else { return };
 
             let options = RemoveContainerOptionsBuilder::default().v(true).build();
@@ -101,11 +104,17 @@ impl Lifecycle {
         mounts.filter(|mount| mount.rw == Some(true)).filter_map(|mount| mount.name).collect()
     }
 
-    /// Returns the directory of a local volume, if the engine says that no container uses it.
+    /// Returns the directory of a local volume, if no container uses it.
     async fn unused_directory(&self, volume: &str) -> Option<PathBuf> {
         let found = Volumes::inspect(&self.engine, volume).await.ok()??;
         let VolumeStorage::Local(directory) = found.storage else { return None };
-        self.engine.users(volume).await.ok()?.is_empty().then_some(directory)
+
+        // An engine that cannot save the state of a container goes on listing it as running.
+        let has_ended = |user: &VolumeUser| {
+            let entry = user.task.and_then(|task| self.tasks.get(task));
+            entry.is_some_and(|entry| entry.observed().is_terminated)
+        };
+        self.engine.users(volume).await.ok()?.iter().all(has_ended).then_some(directory)
     }
 }
 
