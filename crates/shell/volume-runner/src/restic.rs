@@ -1,6 +1,7 @@
 //! Runs restic on one repository.
 
 mod check;
+mod completeness;
 mod diagnostics;
 mod epochs;
 mod hold;
@@ -138,6 +139,8 @@ struct Summary {
     #[serde(default)]
     snapshot_id: String,
     #[serde(default)]
+    total_files_processed: u64,
+    #[serde(default)]
     total_bytes_processed: u64,
 }
 
@@ -230,7 +233,36 @@ impl Restic<'_> {
         for v1::SnapshotImage { service, image } in &self.order.writers {
             names.push(format!("{TAG_IMAGE}{service}={image}"));
         }
-        self.upload(dir, names, step.snapshot.time, files).await
+
+        let expected_files = completeness::count_files(dir).await?;
+        let stored = self.upload_counted(dir, names, step.snapshot.time, files, expected_files);
+        stored.await.map(|stored| (stored.snapshot_id, stored.total_bytes_processed))
+    }
+
+    /// Uploads a snapshot that states how many files it must have.
+    async fn upload_counted(
+        &self,
+        dir: &Path,
+        tags: Vec<String>,
+        time: Timestamp,
+        files: Files,
+        expected_files: u64,
+    ) -> Result<Summary> {
+        let with_count = [tags.clone(), vec![completeness::tag(expected_files)]].concat();
+        let counted = self.upload(dir, with_count, time, files).await?;
+        if counted.total_files_processed >= expected_files {
+            return Ok(counted);
+        }
+
+        // restic has read everything, so a task has deleted files of a live volume since the count.
+        // The snapshot is whole, but would not be listed.
+        let uncounted = self.upload(dir, tags, time, Files::Changed).await?;
+        let _is_unlisted_anyway = self.forget(&counted.snapshot_id).await;
+        Ok(uncounted)
+    }
+
+    async fn forget(&self, snapshot: &str) -> Result<()> {
+        self.run_locking(|| self.command(&["forget", snapshot])).await?.into_output().map(drop)
     }
 
     async fn upload(
@@ -239,7 +271,7 @@ impl Restic<'_> {
         tags: Vec<String>,
         time: Timestamp,
         files: Files,
-    ) -> Result<(String, u64)> {
+    ) -> Result<Summary> {
         let tags = format!("--tag={}", tags.join(","));
         let host = format!("--host={}", self.order.hostname);
         let time = format!("--time={time}").replace('T', " ").replace('Z', "");
@@ -269,14 +301,13 @@ impl Restic<'_> {
         if let Some(summary) = &summary
             && (is_gone || exit.code == Some(INCOMPLETE))
         {
-            let forget = || self.command(&["forget", &summary.snapshot_id]);
-            let forgotten = self.run_locking(forget).await.and_then(Exit::into_output);
+            let forgotten = self.forget(&summary.snapshot_id).await;
             forgotten.cannot(&format!("remove the incomplete backup {}", summary.snapshot_id))?;
         }
 
         exit.into_output().cannot("upload")?;
         match summary {
-            Some(summary) if !is_gone => Ok((summary.snapshot_id, summary.total_bytes_processed)),
+            Some(summary) if !is_gone => Ok(summary),
             _ => Err(Error::new("the files were removed during the upload")),
         }
     }

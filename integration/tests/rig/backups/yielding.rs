@@ -1,7 +1,5 @@
 //! A preview loses memory, processors and disk space before production does.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result};
 use integration::{Cluster, program_or_skip};
 
@@ -50,7 +48,7 @@ fn leave_free(cluster: &Cluster, percent: u64) -> Result<()> {
     cluster.rig()?.on(HOST, &["sh", "-c", &script]).map(drop)
 }
 
-/// Lets the task of preview 7 go on, and waits until it has ended and its disk has space again.
+/// Lets the task of preview 7 continue, and waits until it has ended and its disk has space again.
 fn start_and_wait_for_space(cluster: &Cluster, host: usize) -> Result<()> {
     let rig = cluster.rig()?;
     let preview = rig.containers(host, "7-shop_app")?.pop().context("no container")?;
@@ -158,7 +156,11 @@ fn assert_the_node_frees_the_space_after(fill: &str) -> Result<()> {
     exec(&cluster, WORKER, "shop_app", &["dd", "if=/dev/zero", "of=/data/new", "count=20000"])?;
 
     // If the worker's periodic check has met the full disk, the leader would remove the preview.
-    std::thread::sleep(Duration::from_secs(12));
+    cluster.wait("the worker to see the space", SLOW, |cluster| {
+        let log = cluster.node(1).log_tail(1_000);
+        let last_check = log.lines().rfind(|line| line.contains(r#"path="/var/lib/docker""#));
+        Ok(last_check.is_none_or(|line| line.contains("has space again")).then_some(()))
+    })?;
     cluster.freeze(0, false)?;
     let tasks = "service ps --no-trunc 7-shop_app";
     wait_listed(&cluster, 0, tasks, "not started because it may have filled its node's disk")?;

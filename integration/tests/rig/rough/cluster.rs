@@ -3,7 +3,7 @@
 //! | Machine | Role | Engine | Besides |
 //! |---|---|---|---|
 //! | `m1` | Manager | Like Docker 29 | |
-//! | `m2` | Manager | Debian's | Its clock is a minute ahead |
+//! | `m2` | Manager | Debian's | Its clock is 50 seconds ahead |
 //! | `m3` | Manager | Like Docker 29 | |
 //! | `m4` | Worker | Debian's | It is behind a home router, on a path with an MTU of 1,280 |
 //!
@@ -96,7 +96,8 @@ impl Rough {
         };
 
         let clock_file = lab.dir().join("clock");
-        fs::write(&clock_file, "+60")?;
+        // `machine add` refuses more than a minute, and measures the difference only roughly.
+        fs::write(&clock_file, "+50")?;
         let variables = faketime.variables(&clock_file).into_iter();
         let exports: Vec<_> = variables.map(|(key, value)| format!("{key}={value}")).collect();
 

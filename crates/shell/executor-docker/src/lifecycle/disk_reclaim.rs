@@ -109,7 +109,7 @@ impl Lifecycle {
         let found = Volumes::inspect(&self.engine, volume).await.ok()??;
         let VolumeStorage::Local(directory) = found.storage else { return None };
 
-        // An engine that cannot save the state of a container goes on listing it as running.
+        // An engine that cannot save the state of a container still lists it as running.
         let has_ended = |user: &VolumeUser| {
             let entry = user.task.and_then(|task| self.tasks.get(task));
             entry.is_some_and(|entry| entry.observed().is_terminated)

@@ -56,6 +56,17 @@ impl Store {
         self.restic().apply("last=1".parse().unwrap(), is_dump, &[]).await
     }
 
+    /// Returns the tags with a count of files, of all snapshots that restic has.
+    async fn stated_counts(&self) -> Vec<String> {
+        let restic = self.restic();
+        let exit = restic.run(restic.command(&["snapshots", "--json"]), Patience::Limited).await;
+        let json = exit.unwrap().into_output().unwrap();
+
+        let listed: Vec<ListedSnapshot> = serde_json::from_slice(&json).unwrap();
+        let tags = listed.into_iter().flat_map(|snapshot| snapshot.tags.unwrap_or_default());
+        tags.filter(|tag| tag.starts_with("files=")).collect()
+    }
+
     async fn days(&self) -> Vec<u64> {
         let all = self.restic().snapshots("").await.unwrap();
         all.iter().map(|snapshot| snapshot.time.secs() / DAY_SECS).collect()
@@ -154,4 +165,36 @@ async fn a_spared_snapshot_stays_and_a_marker_is_neither_listed_nor_deleted() {
     restic.apply("last=1".parse().unwrap(), false, std::slice::from_ref(&first.id)).await.unwrap();
     assert_eq!(store.days().await, [101, 103]);
     assert!(restic.timeline().await.unwrap().ends_with(&first.id));
+}
+
+#[tokio::test]
+#[ignore = "soak: runs restic many times"]
+async fn a_snapshot_that_lacks_a_file_is_not_listed_even_if_its_node_never_removes_it() {
+    let Some(store) = Store::new().await else { return };
+    let data = store.dir.path().join(DATA);
+    fs::hard_link(data.join("rows"), data.join("same-rows")).unwrap();
+    std::os::unix::fs::symlink("rows", data.join("link")).unwrap();
+    fs::write(data.join("empty"), "").unwrap();
+    store.back_up(101, FILES).await;
+
+    // This is what restic leaves when the disk fails during the upload.
+    let stated = completeness::tag(completeness::count_files(store.dir.path()).await.unwrap());
+    fs::remove_file(data.join("empty")).unwrap();
+    let time = Timestamp::from_secs(102 * DAY_SECS);
+    store.restic().upload(store.dir.path(), vec![stated], time, Files::All).await.unwrap();
+
+    assert_eq!(store.days().await, [101]);
+    assert_eq!(store.stated_counts().await, ["files=3", "files=3"]);
+}
+
+#[tokio::test]
+#[ignore = "soak: runs restic many times"]
+async fn a_live_backup_is_listed_although_a_task_has_deleted_files_since_their_count() {
+    let Some(store) = Store::new().await else { return };
+    let (restic, time) = (store.restic(), Timestamp::from_secs(101 * DAY_SECS));
+    let tags = vec![TAG_SCHEDULED.to_owned()];
+    restic.upload_counted(store.dir.path(), tags, time, Files::All, 2).await.unwrap();
+
+    assert_eq!(store.days().await, [101]);
+    assert_eq!(store.stated_counts().await, [""; 0]);
 }

@@ -72,12 +72,13 @@ pub(super) fn tags_of(step: &Step) -> Vec<String> {
     tags
 }
 
-/// Reads the output of `restic snapshots`. A tag that cannot be read counts as absent.
+/// Reads the output of `restic snapshots`, without the snapshots that lack files. A tag that cannot
+/// be read counts as absent.
 pub(super) fn read_steps(json: &[u8]) -> Result<Vec<Step>> {
     let listed: Vec<ListedSnapshot> = serde_json::from_slice(json).cannot("read the backups")?;
 
     let mut steps = Vec::new();
-    for entry in listed {
+    for entry in listed.into_iter().filter(|entry| !entry.lacks_files()) {
         let tags = entry.tags.clone().unwrap_or_default();
         let text =
             |prefix: &str| Some(tags.iter().find_map(|tag| tag.strip_prefix(prefix))?.to_owned());
