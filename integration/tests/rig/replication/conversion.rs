@@ -99,7 +99,8 @@ fn a_conversion_keeps_the_last_changes_through_a_leader_change_and_a_crash() -> 
     ensure!(leader != PRIMARY);
     convert(&mut cluster, "first", leader)?;
     let log = cluster.node(PRIMARY).logged();
-    ensure!(!log.contains("discarding what was copied"), "the import has copied everything");
+    let discard = log.lines().find(|line| line.contains("discarding what was copied"));
+    ensure!(discard.is_none(), "the import has copied everything: {discard:?}");
 
     create(&cluster, "second")?;
     convert(&mut cluster, "second", PRIMARY)

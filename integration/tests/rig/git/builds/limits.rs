@@ -15,6 +15,9 @@ fn deploy(flags: &str) -> Result<Option<Site>> {
     Ok(Some(site))
 }
 
+/// Lists a host's mounts, without the namespaces of other tests, which go when those end.
+const LIST_MOUNTS: &str = "grep -v ' /run/netns/' /proc/self/mounts";
+
 fn commit_step(site: &Site, step: &str) -> Result<()> {
     site.write("Dockerfile", &format!("FROM busybox\nRUN {step}\n"))?;
     site.commit("true")
@@ -32,13 +35,13 @@ fn a_build_neither_adds_nor_removes_a_mount_of_its_node() -> Result<()> {
          mkdir /srv/disk/data; mount -t tmpfs data /srv/disk/data
          docker run -d busybox sleep 900",
     )?;
-    let before = on_node("cat /proc/self/mounts")?;
+    let before = on_node(LIST_MOUNTS)?;
 
     // The step fails, so that no task mounts anything.
     site.write("Dockerfile", "FROM busybox\nRUN --mount=type=cache,target=/c exit 7\n")?;
     site.add_source("--build-on n2")?;
     let printed = site.sync_fails(1);
-    assert_eq!(on_node("cat /proc/self/mounts")?, before);
+    assert_eq!(on_node(LIST_MOUNTS)?, before);
     assert_has(printed?, "exit status 7");
     Ok(())
 }
@@ -50,7 +53,7 @@ fn a_runaway_build_is_ended_with_the_name_of_its_limit() -> Result<()> {
         return Ok(());
     };
     let task = site.task()?;
-    let mounts = || site.cluster.rig()?.on(2, &["cat", "/proc/self/mounts"]);
+    let mounts = || site.cluster.rig()?.on(2, &["sh", "-c", LIST_MOUNTS]);
     let mounts_before = mounts()?;
 
     commit_step(&site, "yes a line that never ends")?;
