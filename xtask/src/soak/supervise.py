@@ -97,6 +97,9 @@ def main() -> int:
         os.killpg(job, signal.SIGTERM)
         wait(job, GRACE_SECONDS, [])
 
+    # A host with the stand-in for DRBD can hang in the kernel unless the rig's script ends it.
+    # A descendant may have been starting another host, so the removal is repeated.
+    remove_rigs(job)
     kill_descendants()
     remove_rigs(job)
     return STOPPED if code is None else code
