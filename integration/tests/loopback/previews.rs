@@ -26,6 +26,7 @@ fn site() -> Result<Site> {
 }
 
 #[test]
+#[ignore = "soak: waits for the removal of a preview"]
 fn a_pipeline_deploys_and_removes_a_preview_without_touching_production() -> Result<()> {
     let site = site()?;
     let production = site.ok("root service inspect shop_web")?;

@@ -73,11 +73,13 @@ fn keeps_working(release: Release) -> Result<()> {
 }
 
 #[test]
+#[ignore = "soak: upgrades a cluster of 0.2.0"]
 fn a_service_of_0_2_0_keeps_working_with_reserved_names() -> Result<()> {
     keeps_working(Release::V0_2_0)
 }
 
 #[test]
+#[ignore = "soak: upgrades a cluster of 0.3.0"]
 fn a_service_of_0_3_0_keeps_working_with_reserved_names() -> Result<()> {
     keeps_working(Release::V0_3_0)
 }

@@ -77,6 +77,7 @@ fn compose(cluster: &Cluster, project: &str, file: &str, command: &str) -> Resul
 }
 
 #[test]
+#[ignore = "soak: deploys many times"]
 fn a_namesake_never_gets_the_logins_of_a_site_that_is_deployed_again() -> Result<()> {
     let mut cluster = Cluster::loopback("process")?;
     cluster.form(1, 0)?;

@@ -239,16 +239,19 @@ fn a_site_of_0_6_0_keeps_its_volumes_routes_and_users() -> Result<()> {
 }
 
 #[test]
+#[ignore = "soak: compares a large state several times"]
 fn projects_of_0_6_0_keep_their_releases_middleware_and_credentials() -> Result<()> {
     opens_in_namespace(Release::V0_6_0, "app")
 }
 
 #[test]
+#[ignore = "soak: compares a large state several times"]
 fn a_manager_of_0_6_0_keeps_its_history_snapshots_and_receivers() -> Result<()> {
     opens_at_its_time(Release::V0_6_0, "ops")
 }
 
 #[test]
+#[ignore = "soak: compares a large state several times"]
 fn a_manager_of_0_6_0_keeps_its_git_sources_variables_and_previews() -> Result<()> {
     opens_at_its_time(Release::V0_6_0, "ship")
 }

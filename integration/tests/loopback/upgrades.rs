@@ -316,6 +316,7 @@ fn a_downgrade_to_0_1_0_works_until_the_level_rises_and_is_refused_then() -> any
 }
 
 #[test]
+#[ignore = "soak: the gate downgrades to older and newer releases"]
 fn a_downgrade_to_0_2_0_works_until_the_level_rises_and_is_refused_then() -> anyhow::Result<()> {
     downgrade(Release::V0_2_0)
 }
@@ -327,6 +328,7 @@ fn a_downgrade_to_0_3_0_works_until_the_level_rises() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: the gate downgrades to older and newer releases"]
 fn a_downgrade_to_0_4_0_works_until_the_level_rises() -> anyhow::Result<()> {
     downgrade(Release::V0_4_0)
 }
@@ -343,6 +345,7 @@ fn a_downgrade_to_0_6_0_works_until_the_level_rises() -> anyhow::Result<()> {
 }
 
 #[test]
+#[ignore = "soak: upgrades a cluster of 0.2.0"]
 fn a_cluster_of_0_2_0_takes_its_claims_from_running_tasks_and_pins_when_told() -> anyhow::Result<()>
 {
     let (Some(old), new) = (Release::V0_2_0.programs()?, Binaries::built()?) else {

@@ -107,6 +107,7 @@ fn no_rpc_shows_a_viewer_or_a_deployer_the_values_of_another_stack() -> Result<(
 }
 
 #[test]
+#[ignore = "soak: deploys many times"]
 fn a_registry_login_reaches_neither_a_deployer_nor_a_different_registry() -> Result<()> {
     let site = Site::new()?;
     site.ok(r#"mkdir docker; for u in ci boss; do root user token $u > $u.token; done

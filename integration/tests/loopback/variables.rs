@@ -94,6 +94,7 @@ fn a_deployers_variable_alone_is_no_change_for_an_admins_deploy() -> Result<()> 
 }
 
 #[test]
+#[ignore = "soak: deploys many times"]
 fn an_admin_who_has_approved_a_value_adds_privileges_and_rolls_back_and_forth() -> Result<()> {
     let site = site()?;
     let file = site.cluster.dir().join("compose.yaml");
