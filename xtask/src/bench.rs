@@ -96,9 +96,10 @@ struct Measurement {
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     let options = Options::parse(args)?;
     if options.is_list {
+        let width = options.selected().map(|one| one.name.len()).max().unwrap_or_default();
         for benchmark in options.selected() {
             for command in options.commands(benchmark) {
-                println!("{:14}{command}", benchmark.name);
+                println!("{:width$}  {command}", benchmark.name);
             }
         }
         return Ok(());
