@@ -2,7 +2,7 @@
 //!
 //! Its standard input is the listening control socket. Its standard output is its PID file, and it
 //! retires when that file is deleted. It opens no file and binds no port by itself, except inside
-//! the [`tunnel`].
+//! the `tunnel`.
 
 use std::collections::BTreeMap;
 use std::ffi::CStr;

@@ -6,7 +6,7 @@
 //! 2. The shared tag, which a push moves.
 //! 3. What the project already runs under that name.
 //!
-//! Each tag of another project that is newer than the base has one [`Effect`]:
+//! Each tag of another project that is newer than the base has one `Effect`:
 //!
 //! | The other project | Its build |
 //! |---|---|

@@ -134,7 +134,7 @@ fn copy_to_keep<'a>(state: &State, volume: &'a str, node: NodeId) -> VolumeCopy<
 }
 
 /// Handles `Volumes/Release`. The primary of a replicated volume first parks its data, and
-/// [`finish`] releases it.
+/// `finish` releases it.
 pub fn release(
     draft: &mut Draft,
     request: &pb::ReleaseVolumeRequest,
