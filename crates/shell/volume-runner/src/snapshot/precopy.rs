@@ -125,7 +125,9 @@ impl Precopy {
         let paused_at = SystemTime::now();
         for LargeFile { mut original, copy } in std::mem::take(&mut self.large_files) {
             original.meta = original.file.metadata()?;
-            if original.meta.nlink() > 0 && !self.copier.has(&version(&original.meta)) {
+
+            // If only another link to the file remains, the copier finds it there.
+            if has_its_name(&original) && !self.copier.has(&version(&original.meta)) {
                 update(&self.copier, &original, &copy)?;
                 publish(&self.copier, &original, &copy)?;
             }
@@ -140,6 +142,12 @@ fn has_reflinks(source: &Path, pool: &Path) -> io::Result<bool> {
     fs::write(&probe, "probe")?;
     let cloned = rustix::fs::ioctl_ficlone(File::create(pool.join("clone"))?, File::open(probe)?);
     Ok(cloned.is_ok() && source.metadata()?.dev() == pool.metadata()?.dev())
+}
+
+/// Returns whether the name by which a file was opened still exists, possibly after a rename.
+fn has_its_name(file: &Handle) -> bool {
+    let named = fs::read_link(file.path()).and_then(fs::symlink_metadata);
+    named.is_ok_and(|named| named.dev() == file.meta.dev() && named.ino() == file.meta.ino())
 }
 
 /// Gives a copy the metadata of its original, and the name under which the copier finds it.
@@ -208,6 +216,38 @@ mod tests {
     use super::*;
     use crate::snapshot::tests::{listing, sh};
 
+    /// Copies `source` into `pool`, which are both in `dir`.
+    fn precopy_in(dir: &Path) -> Precopy {
+        let copier = Copier {
+            source: dir.join("source"),
+            pool: dir.join("pool"),
+            cancel: CancellationToken::new(),
+            deadline: None,
+        };
+        let mut precopy = Precopy::measure(copier).unwrap();
+        precopy.copy().unwrap();
+        precopy
+    }
+
+    #[test]
+    fn a_large_file_is_captured_if_only_a_later_link_to_it_remains() {
+        let dir = tempfile::tempdir().unwrap();
+        let fill = "mkdir source pool; cd source
+            for name in removed replaced mistaken; do yes $name | head -c 4200001 > $name; done";
+        sh(dir.path(), fill);
+        let source = dir.path().join("source");
+        let mut precopy = precopy_in(dir.path());
+
+        let change = "for name in *; do ln $name $name.link; done
+            rm removed mistaken; echo new > new; mv new replaced; : > 'mistaken (deleted)'";
+        sh(&source, change);
+        precopy.capture().unwrap();
+
+        let copy = dir.path().join("copy");
+        precopy.copier.assemble(&copy).unwrap();
+        assert_eq!(listing(&copy), listing(&source));
+    }
+
     #[test]
     fn large_files_are_captured_as_they_are_after_any_change() {
         let dir = tempfile::tempdir().unwrap();
@@ -218,14 +258,7 @@ mod tests {
             ln edited link";
         sh(dir.path(), fill);
         let source = dir.path().join("source");
-        let copier = Copier {
-            source: source.clone(),
-            pool: dir.path().join("pool"),
-            cancel: CancellationToken::new(),
-            deadline: None,
-        };
-        let mut precopy = Precopy::measure(copier).unwrap();
-        precopy.copy().unwrap();
+        let mut precopy = precopy_in(dir.path());
 
         let change = "for offset in 0 2000000 4200000; do
                 printf X | dd of=edited bs=1 seek=$offset conv=notrunc
