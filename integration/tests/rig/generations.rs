@@ -152,7 +152,7 @@ fn a_forced_cluster_follows_a_lost_move_and_old_copies_can_be_pinned_and_removed
         Ok((!cluster.rig()?.docker(1, &ended)?.ok()?.is_empty()).then_some(()))
     })?;
     cluster.wait("the old copy to be removed", SLOW, |cluster| {
-        ctl(cluster, 0, "volume rm --node n1 data")?.ok().map(Some)
+        ctl(cluster, 0, "volume rm --now --node n1 data")?.ok().map(Some)
     })?;
     assert_eq!(cluster.rig()?.docker(1, &["volume", "ls", "-q"])?.ok()?, "");
     wait_starts(&cluster, 2, 2)

@@ -1,8 +1,10 @@
 //! Backups that are known to restore: first backups, common moments, damage, dumps that hang, and
 //! sparse files on small disks.
 
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
+
+use nix::fcntl::OFlag;
 
 use super::*;
 
@@ -133,7 +135,7 @@ fn damage_is_reported_and_the_next_backup_is_whole() -> Result<()> {
     wait_listed(cluster, 0, "alert ls", "backup-damaged")?;
     ok(cluster, "backup target update disk --check-cron=off")?;
     sh(cluster, 1, &format!("cd data/_data; {fill}"))?;
-    assert_has(ctl(cluster, 0, "volume backup data")?.err, "only older snapshots");
+    assert_has(ctl(cluster, 0, "volume backup data")?.err, "only older backups");
     ok(cluster, "backup verify data")?;
     let verify = format!("backup verify data --snapshot {}", old.trim());
     assert_has(ctl(cluster, 0, &verify)?.refused(1)?, "cannot be restored");
@@ -184,11 +186,15 @@ fn a_backup_that_waits_says_for_what_and_a_foreign_lock_is_explained() -> Result
     let fifo = cluster.dir().join("fifo");
     ensure!(Command::new("mkfifo").arg(&fifo).status()?.success());
     let mut restic = Command::new("restic");
-    restic.args(["--no-cache", "key", "passwd", "--new-password-file"]).arg(fifo);
+    restic.args(["--no-cache", "--retry-lock=1m", "key", "passwd", "--new-password-file"]);
+    restic.arg(&fifo);
     restic.env("RESTIC_PASSWORD", password.trim());
     let mut holder = restic.env("RESTIC_REPOSITORY", &repository).spawn()?;
-    let locked = cluster
-        .wait("the lock", SLOW, |_| Ok(repository.join("locks").read_dir()?.next().map(drop)));
+
+    // The pipe opens once restic reads it. A file among the locks could still be a temporary one.
+    let mut writer = std::fs::File::options();
+    writer.write(true).custom_flags(OFlag::O_NONBLOCK.bits());
+    let locked = cluster.wait("the lock", SLOW, |_| Ok(writer.open(&fifo).ok()));
     holder.kill()?;
     holder.wait()?;
     locked?;
