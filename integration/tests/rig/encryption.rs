@@ -70,8 +70,7 @@ fn is_visible(cluster: &Cluster, fetch: impl Fn() -> Result<String>) -> Result<b
     Ok(String::from_utf8_lossy(&captured).contains(PAYLOAD))
 }
 
-/// Whether cleartext VXLAN reaches a task on host 2. It comes from the address of another node,
-/// because no network accepts packets from a stranger.
+/// Whether cleartext VXLAN reaches a task on host 2, from the client or from another node.
 fn accepts_cleartext(cluster: &Cluster, network: &str, service: &str) -> Result<bool> {
     let pings = || in_task(cluster, 1, service, "grep ^Icmp: /proc/net/snmp | cut -d' ' -f2");
     let shown = ctl(cluster, &format!("network inspect {network}"))?;
@@ -82,7 +81,9 @@ fn accepts_cleartext(cluster: &Cluster, network: &str, service: &str) -> Result<
     let source = format!("{}.200", target.rsplit_once('.').context("no address")?.0);
     let (before, rig) = (pings()?, cluster.rig()?);
     let host = rig.address(2);
-    rig.on(1, &["python3", "-c", PING_IN_CLEARTEXT, &host, vni, &source, target])?;
+    let ping = ["python3", "-c", PING_IN_CLEARTEXT, &host, vni, &source, target];
+    rig.client(&ping)?;
+    rig.on(1, &ping)?;
     Ok(pings()? != before)
 }
 
