@@ -28,9 +28,11 @@ volumes: {data: {}}
 ";
 
 /// Stands in front of restic. Files in the cluster's directory turn its faults on.
+/// It can remove only those that are in its target.
 const RESTIC: &str = r#"#!/bin/sh
 case "$RESTIC_REPOSITORY" in */spare/*) [ ! -e DIR/spare-is-dead ] || exec sleep 200 ;; esac
 case " $* " in *" snapshots "*) [ ! -e DIR/listings-fail ] || exit 1 ;; esac
+case " $* " in *" snapshots "*) ! rm DIR/disk/next-listing-fails 2>/dev/null || exit 1 ;; esac
 exec PROGRAM "$@"
 "#;
 
@@ -206,6 +208,37 @@ fn a_recovery_after_a_rollback_with_data_does_not_return_the_discarded_data() ->
     shop.lose_worker()?;
     shop.ok("node recover --yes n2")?;
     assert_eq!(shop.rows(0)?, "before the upgrade");
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: runs restic many times"]
+fn only_a_restore_that_has_not_failed_warns_that_it_may_be_incomplete() -> Result<()> {
+    const DOUBT: &str = "cannot tell whether the backup includes";
+    let Some(shop) = Shop::new()? else {
+        return Ok(());
+    };
+    shop.deploy("db:1")?;
+    shop.back_up(0, "monday")?;
+    shop.ok("compose -p shop down")?;
+    shop.await_idle()?;
+
+    let unknown = shop.ctl("volume restore shop_data --snapshot deadbeef")?.refused(1)?;
+    assert_has(&unknown, "the repository has no backup deadbeef");
+    assert!(!unknown.contains(DOUBT), "{unknown}");
+
+    fs::write(shop.path("listings-fail"), "")?;
+    let unreadable = shop.ctl("volume restore shop_data")?.refused(1)?;
+    assert!(!unreadable.contains(DOUBT), "{unreadable}");
+    fs::remove_file(shop.path("listings-fail"))?;
+
+    for line in ["volume restore shop_data", "volume restore shop_data --detach"] {
+        shop.await_idle()?;
+        fs::write(shop.path("disk/next-listing-fails"), "")?;
+        let restored = shop.ctl(line)?;
+        assert_has(&restored.err, DOUBT);
+        restored.ok()?;
+    }
     Ok(())
 }
 

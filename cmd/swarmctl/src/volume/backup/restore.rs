@@ -10,7 +10,7 @@ use wire::swarm::v1::{OperationStatus, StartOperationRequest};
 
 use super::RepositoryArgs;
 use crate::client::{Client, call};
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::member_sets::{MemberArgs, Scope};
 use crate::out::inspect::combine_errors;
 use crate::volume::moves::move_group;
@@ -71,13 +71,17 @@ pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
     for warning in gaps.warnings() {
         out::note_with_hints(&warning);
     }
-    if args.detach {
-        return out::print(&started.id);
-    }
 
-    let name = started.volume.clone();
-    finish_all(client, &args.volume, started).await?;
-    out::print(&name)
+    let printed = if args.detach { started.id.clone() } else { started.volume.clone() };
+    let result = if args.detach { Ok(()) } else { finish_all(client, &args.volume, started).await };
+
+    // A restore usually fails for the cause that made its snapshot unreadable, and then says so.
+    let has_failed = matches!(result, Err(CliError::Failed(_)));
+    if let Some(doubt) = gaps.doubt().filter(|_| !has_failed) {
+        out::note_with_hints(doubt);
+    }
+    result?;
+    out::print(&printed)
 }
 
 /// Waits for a restore of `source`, and for those that have started with it.

@@ -33,11 +33,16 @@ impl Gaps {
         Self { left_out, unread: None, undescribed: Vec::new() }
     }
 
-    /// Returns a warning with a hint for each gap.
+    /// Returns a warning with a hint if the snapshot could not be read.
+    pub fn doubt(&self) -> Option<&'static str> {
+        self.unread.is_some().then_some(
+            "warning: cannot tell whether the backup includes volumes of an image\n\
+             hint: restore each such volume by its own name",
+        )
+    }
+
+    /// Returns a warning with a hint for each known gap.
     pub fn warnings(&self) -> Vec<String> {
-        let doubt = "warning: cannot tell whether the backup includes volumes of an image\n\
-                     hint: restore each such volume by its own name";
-        let doubt = self.unread.is_some().then(|| doubt.to_owned());
         let undescribed = self.undescribed.iter().map(|name| {
             format!(
                 "warning: volume {name} may hold a part of this data, and is not restored, \
@@ -45,7 +50,7 @@ impl Gaps {
                  upgrade the managers and restore again"
             )
         });
-        self.left_out.iter().map(warning).chain(doubt).chain(undescribed).collect()
+        self.left_out.iter().map(warning).chain(undescribed).collect()
     }
 }
 
