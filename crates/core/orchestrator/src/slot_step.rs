@@ -86,6 +86,11 @@ impl<'a, 'g> SlotStep<'a, 'g> {
         self.stop(task);
     }
 
+    /// Applies the step only if this task is unchanged.
+    pub(crate) fn rely_on(&mut self, task: &Task) {
+        self.guard_task(task);
+    }
+
     /// Removes a replacement that is not needed, provided that `original` and its node are
     /// unchanged. A record that stayed would hide the original from the restart policy.
     pub(crate) fn withdraw(&mut self, replacement: &Task, original: &Task) {

@@ -29,7 +29,7 @@ use crate::failure_action;
 use crate::job_schedule::{self, RunState};
 use crate::policies::{canary_limit, monitored, placed_deadline};
 use crate::restart::wait_max;
-use crate::service_view::ServiceView;
+use crate::service_view::{ServiceView, TaskCondition};
 use crate::slot::{Slot, is_unschedulable};
 use crate::slot_index::SlotIndex;
 use crate::slot_step::SlotStep;
@@ -315,17 +315,24 @@ fn complete(service_view: &ServiceView<'_>) -> UpdatePlan {
 }
 
 /// Returns the step that empties a slot whose task is unschedulable. The slot is then filled from
-/// the current spec, and counts as in flight only once the new task has a node.
+/// the current spec, and counts as in flight only once the new task has a node. A current replica
+/// whose node is down stays.
 pub(crate) fn empty_slot<'a>(
     service_view: &ServiceView<'a>,
     slot: &Slot<'a>,
     entropy: &mut dyn Entropy,
 ) -> Step {
     let mut step = SlotStep::new(service_view, slot, entropy);
-    for task in slot.tasks().filter(|task| service_view.is_wanted(task)) {
+    let wanted = slot.tasks().filter(|task| service_view.is_wanted(task));
+    for task in wanted.filter(|task| !is_absent_but_current(service_view, task)) {
         step.stop(task);
     }
     step.finish()
+}
+
+/// Whether a replica's node is down, and the update has no reason to stop it.
+fn is_absent_but_current(service_view: &ServiceView<'_>, task: &Task) -> bool {
+    service_view.condition(task) == TaskCondition::Absent && !service_view.is_outdated(task)
 }
 
 /// Returns the step that replaces a slot's task with one from the current spec.
@@ -334,8 +341,15 @@ pub(crate) fn replace_task<'a>(
     slot: &Slot<'a>,
     entropy: &mut dyn Entropy,
 ) -> Step {
-    let mut step = SlotStep::new(service_view, slot, entropy);
     let old: Vec<_> = slot.tasks().filter(|task| service_view.is_wanted(task)).collect();
+    let serves =
+        |task: &&Arc<Task>| task.status.state == TaskState::Running && !service_view.is_lost(task);
+    if old.iter().any(|task| is_absent_but_current(service_view, task)) && !old.iter().any(serves) {
+        // Only its replacement is outdated. The slot's reconciler starts the next one beside it.
+        return empty_slot(service_view, slot, entropy);
+    }
+
+    let mut step = SlotStep::new(service_view, slot, entropy);
 
     // A running task continues beside a replacement that starts first, or beside a standby.
     let running = old.iter().find(|task| task.status.state == TaskState::Running);

@@ -33,7 +33,11 @@ impl SlotReconciler<'_, '_> {
         let Some(original) = tasks.take_unconfirmed() else {
             return self.hand_back(&tasks.current) || self.hand_back(&tasks.outdated);
         };
-        if self.is_superseded(original, tasks) {
+        let running = tasks.live().find(|task| task.status.state == TaskState::Running).copied();
+        if let Some(running) = running {
+            self.step.rely_on(running);
+        }
+        if running.is_some() || self.is_superseded(original, tasks) {
             tasks.give_up(original);
             return false;
         }
@@ -50,9 +54,7 @@ impl SlotReconciler<'_, '_> {
     fn is_superseded(&self, original: &Task, tasks: &TasksByCondition<'_>) -> bool {
         let has_finished =
             |task: &&Arc<Task>| age(task) > age(original) && task.status.has_finished();
-        if tasks.live().any(|task| task.status.state == TaskState::Running)
-            || tasks.gone.iter().any(has_finished)
-        {
+        if tasks.gone.iter().any(has_finished) {
             return true;
         }
 

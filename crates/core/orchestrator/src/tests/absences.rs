@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use types::members::Members;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
-use types::task::RestartCondition;
+use types::task::{Placement, RestartCondition};
 use types::{Availability, NodeState, ServiceSpec, TaskId, TaskState};
 
 use super::fixture::*;
@@ -248,4 +248,72 @@ fn a_member_stays_for_as_long_as_no_node_is_free_for_its_replacement() {
     cluster.run(20 * SECOND);
     assert!(!wanted(&cluster).contains(&members[0]));
     assert_eq!((wanted(&cluster).len(), cluster.running().len()), (3, 3));
+}
+
+#[test]
+fn the_original_stays_if_its_replacement_ends_before_the_step_that_stops_it() {
+    for edit in [|_: &mut ServiceSpec| {}, start_first] {
+        let mut outage = Outage::new(edit);
+        report(&mut outage.cluster, outage.replacement, TaskState::Running);
+        let plan = outage.cluster.plan();
+
+        outage.cluster.fail(outage.replacement);
+        assert_eq!(outage.cluster.apply(plan.steps), 1, "the step is dropped");
+        outage.cluster.run(SECOND);
+        assert!(outage.wanted().contains(&outage.original));
+    }
+}
+
+fn exclude_node(cluster: &mut Cluster, node: usize) {
+    let constraints = vec![format!("node.id!={}", cluster.nodes[node])];
+    cluster.update(|spec| spec.task.placement = Some(Placement { constraints, ..<_>::default() }));
+    cluster.run(SECOND);
+}
+
+/// Rolls back a constraint during an outage. Only the replacement violates the earlier one.
+fn outage_with_outdated_replacement(edit: fn(&mut ServiceSpec), has_room: bool) -> Outage {
+    let mut spec = replicated(1);
+    edit(&mut spec);
+    let mut cluster = Cluster::new(3, spec);
+    cluster.set_history_and_level(5, types::level::ABSENT_TASKS);
+    cluster.agents.timing.start = 30 * SECOND;
+    cluster.run(40 * SECOND);
+
+    let home = node_of(&cluster, cluster.tasks()[0].id);
+    exclude_node(&mut cluster, (home + 1) % 3);
+    exclude_node(&mut cluster, (home + 2) % 3);
+    cluster.leader.placer.full = !has_room;
+
+    let mut outage = Outage::of_newest_task(cluster);
+    outage.cluster.roll_back();
+    outage.cluster.run(10 * SECOND);
+    outage
+}
+
+#[test]
+fn a_rollback_that_outdates_only_the_replacement_keeps_the_original() {
+    for edit in [|_: &mut ServiceSpec| {}, start_first] {
+        for has_room in [true, false] {
+            let mut outage = outage_with_outdated_replacement(edit, has_room);
+            let wanted = outage.wanted();
+            assert!(wanted.contains(&outage.original) && !wanted.contains(&outage.replacement));
+
+            outage.register();
+            outage.cluster.run(60 * SECOND);
+            assert_eq!(outage.wanted(), [outage.original]);
+            assert_eq!(outage.cluster.update_state(), UpdateState::RollbackCompleted);
+        }
+    }
+}
+
+#[test]
+fn the_next_replacement_completes_such_a_rollback_if_the_node_stays_down() {
+    for edit in [|_: &mut ServiceSpec| {}, start_first] {
+        let mut outage = outage_with_outdated_replacement(edit, true);
+        outage.cluster.run(90 * SECOND);
+
+        let [successor] = outage.wanted()[..] else { panic!("{:?}", outage.wanted()) };
+        assert_eq!(node_of(&outage.cluster, successor), (outage.node + 2) % 3);
+        assert_eq!(outage.cluster.update_state(), UpdateState::RollbackCompleted);
+    }
 }
