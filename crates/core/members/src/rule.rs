@@ -87,8 +87,9 @@ pub fn may_stop(
         return Ok(Permit::default());
     }
     let Some(member) = set.members.iter().find(|member| member.has(task)) else {
-        // The service is being scaled down.
-        return Ok(Permit::default());
+        // The service is being scaled down, which the user may revert before the step is applied.
+        let service = task.service_id.and_then(|id| view.services().get(id));
+        return Ok(Permit { guards: Vec::from_iter(service.map(|own| Guard::service(own))) });
     };
 
     let peers: Vec<_> = (set.members.iter().filter(|other| !other.has(task)))

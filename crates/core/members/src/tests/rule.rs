@@ -37,6 +37,28 @@ fn two_members_never_use_permits_from_the_same_moment() {
 }
 
 #[test]
+fn a_permit_that_scaling_down_has_given_ends_when_the_service_is_scaled_up_again() {
+    let scale = |world: &mut World, replicas| {
+        world.edit(&world.service("db"), |service| {
+            service.spec = database("db", replicas, "true").into();
+        });
+    };
+
+    for replicas in [0, 2] {
+        let (mut world, [first, _, _]) = healthy_set();
+        make_unhealthy(&mut world, first);
+        scale(&mut world, replicas);
+        let permit =
+            may_stop_node(&world.state, world.node(3).id, Purpose::Move, world.now).unwrap();
+        assert!(permit.guards.iter().all(|guard| guard.holds(&world.state)));
+
+        scale(&mut world, 3);
+
+        assert!(!permit.guards.iter().all(|guard| guard.holds(&world.state)));
+    }
+}
+
+#[test]
 fn a_member_that_is_away_may_stop_while_the_healthy_ones_wait_for_it() {
     let (mut world, [first, second, _]) = healthy_set();
 
