@@ -11,6 +11,8 @@ use crate::client::Client;
 /// The minor version of the Engine API to request. 1.41 is the oldest supported version.
 const API_MINOR: u32 = 41;
 
+const HINT: &str = "\nhint: ";
+
 /// The complete response of an engine.
 #[derive(Debug, Default)]
 pub struct EngineResponse {
@@ -32,7 +34,11 @@ impl EngineResponse {
     pub fn message(&self) -> String {
         let json = self.json();
         let message = json["message"].as_str().unwrap_or("the engine refused");
-        crate::out::escape::line(message).to_string()
+
+        // The leader answers some requests itself, and may add a hint.
+        let lines: Vec<_> =
+            message.split(HINT).map(|line| crate::out::escape::line(line).to_string()).collect();
+        lines.join(HINT)
     }
 }
 
@@ -87,4 +93,16 @@ pub async fn send(
         }
     }
     Err(Status::unavailable("the connection to its node was lost"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_hint_begins_a_new_line_of_a_message() {
+        let body = br#"{"message": "one\ntwo\nhint: three\nfour"}"#.to_vec();
+        let response = EngineResponse { body, ..EngineResponse::default() };
+        assert_eq!(response.message(), "one\\ntwo\nhint: three\\nfour");
+    }
 }

@@ -57,7 +57,10 @@ pub(crate) fn check_access(view: &State, volume: &str, node: NodeId) -> Result<(
 pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<String> {
     let group = view.replication_group_of(&operation.volume)?;
     let has_moved = operation.work.replaces_data() && group.spec.primary != operation.node;
-    if !has_moved {
+    // A node outside the pair may have kept an ordinary volume of the same name.
+    let removes_namesake = !group.spec.involves(operation.node)
+        && operation.as_removal().is_some_and(|removal| removal.claims.is_empty());
+    if !has_moved || removes_namesake {
         return None;
     }
     if operation.phase < Phase::Swapping {

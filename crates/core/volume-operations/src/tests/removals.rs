@@ -5,6 +5,7 @@ use types::access::{Owned, Stack};
 use types::backup::SettingsChanges;
 use types::node::NodeDescription;
 use types::removal::{PERIOD_DEFAULT, SpareState, spare_name};
+use types::replication::{GroupPhase, GroupSpec, ReplicationGroup};
 
 use super::*;
 use crate::removal::{NoUndo, SpareNews, VolumeCopy, no_promise, no_undo};
@@ -284,11 +285,32 @@ fn the_floor_reaches_every_node_and_one_that_knows_no_holds_deletes_nothing_duri
 }
 
 #[test]
+fn only_the_removal_of_replicated_data_ends_with_a_failover() {
+    let ends = |on: u128, edit: fn(&mut GroupSpec)| {
+        let mut world = super::replicated_undo::replicated_world(GroupPhase::Paired);
+        world.end_task();
+        let id = world.start_removal(on).unwrap();
+
+        let mut group = ReplicationGroup::clone(world.state.replication_group_of("data").unwrap());
+        edit(&mut group.spec);
+        world.write(vec![Action::Update(group.into())]);
+        crate::replicated::failure_reason(&world.state, world.get(id)).is_some()
+    };
+    let fail_over = |spec: &mut GroupSpec| (spec.primary, spec.standby) = (node(3), Some(node(2)));
+    let lose_primary = |spec: &mut GroupSpec| (spec.primary, spec.standby) = (node(3), None);
+
+    assert!(!ends(2, |_| {}));
+    assert!(ends(2, fail_over) && ends(2, lose_primary));
+
+    // Node 1 has an ordinary volume of the same name.
+    assert!(!ends(1, |_| {}) && !ends(1, fail_over));
+}
+
+#[test]
 fn the_record_of_unsaved_data_follows_a_failover() {
     let is_followed = |reporter: u128, total_bytes: u64| {
         // Node 2 has taken over from node 3.
-        let mut world =
-            super::replicated_undo::replicated_world(types::replication::GroupPhase::Alone);
+        let mut world = super::replicated_undo::replicated_world(GroupPhase::Alone);
         let removal = types::removal::Removal {
             removed_at: world.now,
             period: PERIOD_DEFAULT,
