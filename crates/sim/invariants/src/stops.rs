@@ -208,7 +208,11 @@ fn service_justifies_stop(state: &State, service: &Service, task: &Task) -> bool
             || task.service_spec.endpoint != service.spec.endpoint
             || task.service_spec.networks != service.spec.networks);
     let too_many = match (service.spec.mode, SlotKey::of(task)) {
-        (ServiceMode::Replicated { replicas }, _) => slots(state, service) > replicas,
+        (ServiceMode::Replicated { replicas }, _) => {
+            // Members are numbered without gaps, so a higher one never stands in for a lower one.
+            slots(state, service) > replicas
+                || (types::members::is_member(&service.spec) && task.slot > replicas)
+        }
         (ServiceMode::ReplicatedJob { total_completions, .. }, SlotKey::Number(number)) => {
             task.job_iteration != run || number >= total_completions
         }
@@ -348,6 +352,24 @@ mod tests {
             let given = reason(&state);
             assert_eq!(apply(&mut state, vec![given]), Ok(()));
             assert_eq!(apply(&mut state, vec![stop(1)]), Ok(()));
+        }
+    }
+
+    #[test]
+    fn the_last_replica_is_surplus_only_as_a_member_with_too_high_a_number() {
+        let set = Some(types::members::Members::Replicas);
+        for (members, last, verdict) in
+            [(None, 2, Err("O12")), (set.clone(), 1, Err("O12")), (set, 2, Ok(()))]
+        {
+            let mut state = two_that_run();
+            let scaled = edit_service(&state, |spec| {
+                spec.mode = ServiceMode::Replicated { replicas: 1 };
+                spec.options.members = members;
+            });
+            assert_eq!(apply(&mut state, vec![cluster_that_keeps_tasks(), scaled]), Ok(()));
+            assert_eq!(apply(&mut state, vec![want(3 - last, TaskState::Remove)]), Ok(()));
+
+            assert_eq!(apply(&mut state, vec![stop(last)]).map_err(|v| v.rule), verdict);
         }
     }
 
