@@ -275,3 +275,28 @@ fn a_conversion_that_does_not_fit_stops_no_task_and_a_new_project_needs_none() -
     assert_eq!(of_new.filter(|row| row["Failover"] == "ready").count(), 3, "{rows:?}");
     Ok(())
 }
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_replicated_volume_is_removed_together_with_a_namesake_outside_its_pair() -> Result<()> {
+    let Some(shop) = Shop::new()? else {
+        return Ok(());
+    };
+    shop.compose(THE_LINE, "up -d")?.ok()?;
+    shop.await_pairs()?;
+    shop.compose(THE_LINE, "down")?.ok()?;
+
+    let holders = || {
+        let listed = ctl(&shop.cluster, 2, "volume ls --filter name=shop_data --format={{.Node}}");
+        anyhow::Ok(listed?.ok()?.lines().map(str::to_owned).collect::<BTreeSet<_>>())
+    };
+    let pair = holders()?;
+    let outsider = (1..=3).find(|host| !pair.contains(&format!("n{host}")));
+    let outsider = outsider.context("all nodes have the volume")?;
+    shop.cluster.rig()?.docker(outsider, &["volume", "create", "shop_data"])?.ok()?;
+    shop.cluster.wait("the namesake", SLOW, |_| Ok((holders()?.len() == 3).then_some(())))?;
+
+    ctl(&shop.cluster, 2, "volume rm --all-nodes shop_data")?.ok()?;
+
+    shop.cluster.wait("the removal", SLOW, |_| Ok(holders()?.is_empty().then_some(())))
+}
