@@ -169,9 +169,9 @@ fn updated_tunnel(
     // Only a proposed key, or a node's first key, is known to be newer than the last rotation. Any
     // other key may be an old one: a daemon that restarts before it uses its proposed key reports
     // its previous key again. Such a key gets the previous generation, so it is rotated.
-    // A node that is admitted after a restore has no stored key either. If it proposes a key, the
-    // lost cluster state had asked it to replace the present one.
-    let is_first = stored.is_none() && report.next_key.is_none();
+    // A node that is admitted after a restore has no stored key either, and its key may be of any
+    // age. Below the level that counts recoveries, only its proposal of a key reveals it.
+    let is_first = stored.is_none() && report.next_key.is_none() && state.recoveries() == 0;
     let is_new = is_first || report.next_key == Some(key);
     let current_generation = cluster.traffic_key_generation;
     let generation = if is_new { current_generation } else { current_generation.saturating_sub(1) };

@@ -219,6 +219,21 @@ fn a_node_that_a_restore_has_forgotten_continues_its_rotation() {
 }
 
 #[test]
+fn a_rotation_in_a_restored_cluster_also_reaches_a_node_that_is_admitted_later() {
+    let mut world = World::new(types::level::NEWEST, &[true]);
+    let restored = Cluster { recoveries: 1, ..cluster(&world.state).unwrap() };
+    world.edit(|draft, _| crud::update(draft, restored, State::clusters)).unwrap();
+    world.set(true, true).unwrap();
+    world.edit(|draft, _| rotate_keys(draft)).unwrap();
+
+    world.report(1, 1, None, &[]).unwrap();
+    assert!(world.peer(1).is_key_due);
+
+    assert_eq!(world.report(1, 1, Some(11), &[]).unwrap(), key(11));
+    assert!(!world.peer(1).is_key_due);
+}
+
+#[test]
 fn an_encrypted_network_has_no_destination_without_a_key_and_older_nodes_get_no_keys() {
     let mut world = World::new(3, &[true; 2]);
     let network = world.create_encrypted_network().unwrap();
