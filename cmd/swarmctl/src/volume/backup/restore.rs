@@ -72,16 +72,22 @@ pub(crate) async fn run(client: &Client, mut args: RestoreArgs) -> Result<()> {
         out::note_with_hints(&warning);
     }
 
-    let printed = if args.detach { started.id.clone() } else { started.volume.clone() };
-    let result = if args.detach { Ok(()) } else { finish_all(client, &args.volume, started).await };
+    let warn_of_doubt = || gaps.doubt().into_iter().for_each(out::note_with_hints);
+    if args.detach {
+        warn_of_doubt();
+        return out::print(&started.id);
+    }
+
+    let name = started.volume.clone();
+    let result = finish_all(client, &args.volume, started).await;
 
     // A restore usually fails for the cause that made its snapshot unreadable, and then says so.
     let has_failed = matches!(result, Err(CliError::Failed(_)));
-    if let Some(doubt) = gaps.doubt().filter(|_| !has_failed) {
-        out::note_with_hints(doubt);
+    if !has_failed {
+        warn_of_doubt();
     }
     result?;
-    out::print(&printed)
+    out::print(&name)
 }
 
 /// Waits for a restore of `source`, and for those that have started with it.
