@@ -28,7 +28,7 @@ volumes: {data: {}}
 ";
 
 /// Stands in front of restic. Files in the cluster's directory turn its faults on.
-/// It can remove only those that are in its target.
+/// `next-listing-fails` is in the target, the only place where the sandbox can remove it.
 const RESTIC: &str = r#"#!/bin/sh
 case "$RESTIC_REPOSITORY" in */spare/*) [ ! -e DIR/spare-is-dead ] || exec sleep 200 ;; esac
 case " $* " in *" snapshots "*) [ ! -e DIR/listings-fail ] || exit 1 ;; esac
