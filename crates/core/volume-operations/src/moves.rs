@@ -20,7 +20,7 @@ use crate::architectures::warning_between;
 use crate::generations::check_current;
 use crate::history::History;
 use crate::progress::fail;
-use crate::request::{Result, busy, check_capacity, check_node, slot_of};
+use crate::request::{PIN_FIRST, Result, busy, check_capacity, check_node, no_claim, slot_of};
 use crate::schedule::{Subject, lasting_services, tasks_of};
 
 /// Maximum number of claims that move together.
@@ -55,10 +55,7 @@ pub fn start_move(view: &State, id: OperationId, request: &MoveRequest) -> Resul
     check_capacity(view)?;
     let volume = &request.volume;
     let subject = (volume.clone(), slot_of(view, volume, request.slot)?);
-    let claim = view.claim(volume, subject.1).ok_or_else(|| {
-        let hint = "check its name and slot; pin a volume that no service uses to its node first";
-        Refusal::new(format!("volume {volume:?} is not claimed on any node"), hint)
-    })?;
+    let claim = view.claim(volume, subject.1).ok_or_else(|| no_claim(volume, PIN_FIRST))?;
 
     let from = check_node(view, claim.node, "bring the node back, or restore a backup")?;
     let claims = group(view, &subject, from);

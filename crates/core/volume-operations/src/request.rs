@@ -17,6 +17,9 @@ const ACTIVE_MAX: usize = 1_000;
 
 const SELECT_NODE: &str = "select the node to restore on with --node";
 
+/// The hint for a volume without a claim, in a request that needs its data.
+pub(crate) const PIN_FIRST: &str = "pin it to its node first if no service uses it";
+
 pub(crate) type Result<T> = std::result::Result<T, Refusal>;
 
 /// An operation that an operator asks for.
@@ -242,10 +245,7 @@ fn node_to_back_up(view: &State, (volume, slot): &Subject, target: &Target) -> R
         return any_manager(view);
     }
 
-    let claim = view.claim(volume, *slot).ok_or_else(|| {
-        let hint = "check its name and slot; pin a volume that no service uses to its node first";
-        Refusal::new(format!("volume {volume:?} is not claimed on any node"), hint)
-    })?;
+    let claim = view.claim(volume, *slot).ok_or_else(|| no_claim(volume, PIN_FIRST))?;
     crate::host_paths::check_node(view, volume, claim.node)?;
     crate::generations::check_current(view, claim)?;
     crate::replicated::check_access(view, volume, claim.node)?;
@@ -274,11 +274,16 @@ fn node_to_verify_on(
             Err(Refusal::new("the cluster state is verified on a manager", "leave out --node"))
         }
         (_, Some(node)) => check_node(view, node, SELECT_NODE),
-        (_, None) => {
-            let cause = format!("volume {volume:?} is not claimed on any node");
-            Err(Refusal::new(cause, SELECT_NODE))
-        }
+        (_, None) => Err(no_claim(volume, SELECT_NODE)),
     }
+}
+
+/// Refuses a volume that has no claim. The most likely cause is a mistyped name.
+pub(crate) fn no_claim(volume: &str, alternative: &str) -> Refusal {
+    Refusal::new(
+        format!("no node is recorded for volume {volume:?}"),
+        format!("check its name and slot with `swarmctl volume ls`, or {alternative}"),
+    )
 }
 
 /// Checks that a node is up, and that its agent supports volume operations.
@@ -299,10 +304,7 @@ pub(crate) fn check_node(view: &State, node: NodeId, hint: &str) -> Result<NodeI
 fn assign_restore(view: &State, source: Subject, request: RestoreRequest) -> Result<Assignment> {
     let (source, source_slot) = source;
     let claimed_node = view.claim(&source, source_slot).map(|claim| claim.node);
-    let Some(node) = request.node.or(claimed_node) else {
-        let cause = format!("volume {source:?} is not claimed on any node");
-        return Err(Refusal::new(cause, SELECT_NODE));
-    };
+    let node = request.node.or(claimed_node).ok_or_else(|| no_claim(&source, SELECT_NODE))?;
     check_node(view, node, SELECT_NODE)?;
 
     let subject = match request.new_name {

@@ -335,6 +335,23 @@ fn restore_needs_abandon_for_unreachable_node() {
 }
 
 #[test]
+fn a_mistyped_volume_is_refused_with_the_hint_to_check_its_name() {
+    let world = World::new(&[], false);
+    let kinds = [
+        RequestKind::Restore(RestoreRequest::default()),
+        RequestKind::Verify { prefix: String::new(), node: None },
+        RequestKind::Backup(None),
+    ];
+
+    for kind in kinds {
+        let request = OperationRequest { volume: "dta".to_owned(), slot: None, target: None, kind };
+        let refusal = start(&world.state, OperationId::MIN, request).unwrap_err();
+        assert_eq!(refusal.cause, r#"no node is recorded for volume "dta""#);
+        assert!(refusal.hint.starts_with("check its name"), "{refusal}");
+    }
+}
+
+#[test]
 fn a_restore_under_another_name_leaves_the_volume_and_its_task_alone() {
     let mut world = World::new(&[], false);
     let named = |name: &str| {
