@@ -143,6 +143,10 @@ fn the_scenarios_of_replicated_volumes_reach_what_they_describe() {
             scenario!(a_volume_is_converted_both_ways_under_faults),
             [("a pair exchanges its roles", 1), ("a replicated volume becomes local", 1)],
         ),
+        (
+            scenario!(a_primary_reboots_and_its_standby_never_returns),
+            [("an operator forces a promotion", 1), ("a standby is replaced", 1)],
+        ),
     ] {
         let marks = run(text, text);
         let audited = ("acknowledged writes of a volume are audited", 1);
@@ -405,6 +409,7 @@ scenarios! {
     a_manager_restored_from_an_old_copy_joins_as_another_member,
     a_manager_that_lost_its_log_joins_as_another_member,
     a_port_goes_from_one_service_to_another,
+    a_primary_reboots_and_its_standby_never_returns,
     a_replicated_volume_meets_the_traps_of_drbd,
     a_restored_cluster_finds_the_holder_of_its_address,
     a_restored_cluster_finds_the_primary_of_its_volume,

@@ -123,7 +123,7 @@ impl World {
             match self.at_rest() {
                 Ok(()) => break,
                 Err(why) if self.now >= end => return Err(why),
-                Err(_) => {}
+                Err(_) => self.force_stranded_primary(),
             }
         }
         let took = self.now + CONVERGED_WITHIN - end;

@@ -11,7 +11,8 @@ use cluster_state::{Diff, State};
 use drbd_model::Fleet;
 use invariants::{Verdict, Violation};
 use types::replication::{
-    Device, DiskState, GroupPhase, MemberStage, NodeReport, ReplicationGroup, ReplicationState,
+    CopyReport, Device, DiskState, GroupPhase, MemberStage, NodeReport, ReplicationGroup,
+    ReplicationState,
 };
 use types::{NodeId, Task, TaskId};
 use wire::swarm::v1 as pb;
@@ -43,7 +44,8 @@ pub(crate) struct ReplicatedVolumes {
     /// The times until which the link between the copies is cut, and each disk returns errors.
     cut_until: u64,
     broken_until: BTreeMap<NodeId, u64>,
-    /// Whether the cluster has lost sight of all copies, so that the volume may begin empty.
+    /// Whether writes may be missing, because the cluster has lost sight of all copies, or an
+    /// operator has forced the promotion of one that is behind.
     is_abandoned: bool,
 }
 
@@ -184,6 +186,7 @@ impl World {
                 && volume_replication::report(head, node, report.clone()).is_some()
         });
         if is_news {
+            self.note(("drbd", 0), report.copies.len() as u64, || show_report(node, &report));
             let report = Some(wire::replication::report(&report));
             self.edit(manager, |draft| {
                 control::volume::replication::report(
@@ -304,6 +307,16 @@ impl World {
         self.mark_if(has_written, "acknowledged writes of a volume are audited");
         Ok(())
     }
+}
+
+/// Describes the copies in a node's report, from which the leader decides.
+fn show_report(node: NodeId, report: &NodeReport) -> String {
+    let copies = report.copies.values().map(|copy| {
+        let CopyReport { spec, device, may_resync, is_mounted, error, .. } = copy;
+        let phase = spec.phase.name();
+        format!("{phase}: {device:?}, may resync: {may_resync}, mounted: {is_mounted} {error}")
+    });
+    format!("{} reports {:?}", crate::show::short(node), copies.collect::<Vec<_>>())
 }
 
 /// Whether the primary has lost its disk, and uses that of a standby which cannot run the tasks.

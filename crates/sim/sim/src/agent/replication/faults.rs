@@ -1,6 +1,7 @@
 //! The faults that aim at the two nodes of a replication group, and what operators ask of it.
 
 use types::NodeId;
+use types::replication::{GroupPhase, ReplicationGroup, ReplicationState};
 use wire::swarm::v1 as pb;
 
 use super::REPLICATED_SERVICE;
@@ -96,5 +97,44 @@ impl World {
                 control::volume::replication::verify(draft, &request, &mut rng).map(drop)
             }
         });
+    }
+
+    /// Forces the promotion of a primary that has rebooted and whose standby is lost for good, as
+    /// the volume's status advises. The leader never does that, because the copy may be behind.
+    pub(crate) fn force_stranded_primary(&mut self) {
+        let group = self.oracle.state().replication_group_of(REPLICATED_SERVICE);
+        let group = group.filter(|group| self.is_primary_stranded(group));
+        let (Some(group), Some(leader)) = (group, self.leader()) else {
+            return;
+        };
+        let (id, primary) = (group.id, group.spec.primary);
+
+        // The operator accepts the loss of the writes that only the standby had.
+        let audit = self.replication.fleet.audit(primary, Some(id), REPLICATED_SERVICE);
+        self.replication.is_abandoned |= audit.is_err();
+
+        let request = pb::PromoteMirrorRequest {
+            volume: REPLICATED_SERVICE.to_owned(),
+            node_id: primary.to_string(),
+            force: true,
+        };
+        let mut rng = Rng::new(self.now);
+        self.mark("an operator forces a promotion");
+        self.edit(leader, |draft| {
+            control::volume::replication::promote(draft, &request, &mut rng).map(drop)
+        });
+    }
+
+    /// Whether only the standby could prove that the primary's copy is current, and it is gone.
+    fn is_primary_stranded(&self, group: &ReplicationGroup) -> bool {
+        let (state, spec) = (self.oracle.state(), &group.spec);
+        let awaits_standby = matches!(spec.phase, GroupPhase::Fencing | GroupPhase::Syncing);
+        let is_standby_gone = spec.standby.is_none_or(|node| !self.is_alive(node));
+
+        awaits_standby
+            && is_standby_gone
+            && self.is_alive(spec.primary)
+            && group.epoch == state.epoch()
+            && volume_replication::status(state, group).state == ReplicationState::Unavailable
     }
 }
