@@ -132,6 +132,10 @@ fn one_runnable(service: &Service, task: &Task, slot: &[&Arc<Task>], beside: boo
 /// A task that is created to start first is exempt, but one that was held at `Ready` is not.
 /// Nothing waits for a task that was evicted from a stuck engine before it ran.
 fn slot_is_free(after: &State, task: &Task, slot: &[&Arc<Task>], commit: &Commit) -> Verdict {
+    // The replacement of an absent replica is never held, so its wait precedes its creation.
+    let has_waited_first =
+        task.meta.created_at == commit.at && slot.iter().any(|t| is_absent_replica(after, t));
+
     for other in slot.iter().filter(|t| t.id != task.id && t.is_active()) {
         let node = other.node_id.and_then(|n| after.nodes().get(n));
         let lost = node.is_none_or(|n| n.status.state == NodeState::Down);
@@ -142,7 +146,8 @@ fn slot_is_free(after: &State, task: &Task, slot: &[&Arc<Task>], commit: &Commit
         let container = other.spec().container();
         let grace = container.and_then(|c| c.stop_grace_period);
         let grace = grace.unwrap_or(STOP_GRACE_PERIOD) + STOP_WAIT_SLACK;
-        let until = task.meta.created_at.plus(OLD_TASK_WAIT_MAX.max(grace));
+        let since = if has_waited_first { other.meta.updated_at } else { task.meta.created_at };
+        let until = since.plus(OLD_TASK_WAIT_MAX.max(grace));
         must!(
             lost || is_left_behind || commit.at >= until,
             "O5",

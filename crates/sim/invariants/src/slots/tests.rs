@@ -2,7 +2,7 @@
 
 use cluster_state::{Action, NewTask, Object};
 use types::service::UpdateStatus;
-use types::task::RestartPolicy;
+use types::task::{RestartPolicy, TaskStatus};
 use types::{ContainerSpec, Node, NodeId, NodeSpec, Runtime, Timestamp};
 
 use super::*;
@@ -187,4 +187,43 @@ fn a_spec_that_changes_without_its_version_is_found() {
     let violation = world.apply(vec![Action::Update(changed.into())]).unwrap_err();
 
     assert!(violation.to_string().contains("O14"), "{violation}");
+}
+
+impl World {
+    fn set_node(&mut self, id: NodeId, state: NodeState) {
+        let stored = self.state.nodes().get(id).map(|node| Node::clone(node));
+        let write = if stored.is_some() { Action::Update } else { Action::Create };
+        let mut node = stored.unwrap_or_else(|| Node::new(id, NodeSpec::default()));
+        node.status.state = state;
+        self.must(vec![write(node.into())]);
+    }
+
+    /// Creates a task in slot 1, and assigns it to a new node.
+    fn place(&mut self, n: u128, node: NodeId) {
+        self.set_node(node, NodeState::Ready);
+        self.must(vec![self.created(n, 1), Action::Allocate { task: task(n) }]);
+        self.must(vec![Action::Assign { task: task(n), node, generic: vec![], volumes: vec![] }]);
+    }
+}
+
+#[test]
+fn the_replacement_of_an_absent_replica_waits_before_it_is_created() {
+    // Task 1 is absent, and its first replacement is still stopping.
+    let replace_after = |seconds: u64| {
+        let mut world = World::of(&ServiceSpec { update: None, ..ServiceSpec::clone(&spec("v1")) });
+        world.place(1, NodeId::MAX);
+        let err = types::task::UNCONFIRMED.into();
+        let status = TaskStatus { state: TaskState::Running, err, ..TaskStatus::default() };
+        world.must(vec![Action::Report { task: task(1), status: status.into() }]);
+        world.set_node(NodeId::MAX, NodeState::Down);
+        world.place(2, NodeId::MIN);
+        world.must(vec![want(2, TaskState::Remove)]);
+
+        // Each commit takes a second.
+        (1..seconds).for_each(|_| world.set_node(NodeId::MAX, NodeState::Down));
+        world.apply(vec![world.created(3, 1)]).map_err(|violation| violation.rule)
+    };
+
+    assert_eq!(replace_after(59), Err("O5"));
+    assert_eq!(replace_after(60), Ok(()));
 }
