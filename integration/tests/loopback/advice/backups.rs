@@ -74,6 +74,16 @@ fn a_target_that_cannot_work_is_refused_with_the_cause() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn a_mistyped_volume_is_refused_with_a_command_that_lists_the_names() -> Result<()> {
+    let cluster = &mut manager()?;
+    let stderr = ctl(cluster, "volume move shop_dta n1")?.refused(1)?;
+    assert_has(&stderr, "no node is recorded for volume \"shop_dta\"");
+    let list = advice("check its name and slot with `swarmctl volume ls`").printed_in(&stderr)?;
+    assert_has(list.run(cluster, 0)?, "NAME");
+    Ok(())
+}
+
 /// A hung backup blocks the next one until it is canceled. The cancellation raises an alert.
 fn cancel_a_hanging_backup(cluster: &mut Cluster) -> Result<()> {
     install(cluster, "exec /bin/sleep 300")?;
