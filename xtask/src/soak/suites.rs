@@ -41,9 +41,13 @@ pub(super) struct Suite {
 impl Suite {
     /// The suite that a message of cargo announces, without its tests.
     fn announced(message: &Value) -> Option<Self> {
-        if message["profile"]["test"] != true {
+        // The test program of a macro crate needs the compiler's libraries, so only cargo can start
+        // it. Slow tests of a macro belong in a crate that uses it.
+        let is_macro = message["target"]["kind"][0] == "proc-macro";
+        if message["profile"]["test"] != true || is_macro {
             return None;
         }
+
         let dir = Path::new(message["manifest_path"].as_str()?).parent()?;
         Some(Self {
             // Every package of the workspace is named after its directory.
@@ -171,6 +175,20 @@ mod tests {
         let done = suite.command(&example.name).env("CI", "true").output();
         let said = String::from_utf8(done.unwrap().stdout).unwrap();
         assert!(said.contains("1 passed; 0 failed; 0 ignored"), "{said}");
+    }
+
+    #[test]
+    fn the_test_program_of_a_macro_crate_is_left_to_the_gate() {
+        let announced = |kind: &str| {
+            Suite::announced(&serde_json::json!({
+                "profile": { "test": true },
+                "manifest_path": "/a/Cargo.toml",
+                "target": { "name": "a", "kind": [kind] },
+                "executable": "/a/test",
+            }))
+        };
+        assert!(announced("lib").is_some());
+        assert!(announced("proc-macro").is_none());
     }
 
     #[test]
