@@ -143,6 +143,13 @@ impl World {
                 let pin = |d: &mut _| control::volume::pin(d, &request, &mut Rng::new(0)).map(drop);
                 self.edit(at, pin);
                 self.mark("an operator accepts a copy");
+
+                // That gives up a newer copy which is gone. The new generation need not exceed that
+                // copy's, because the clock of an earlier leader may have been ahead.
+                let key = (claim.volume.clone(), claim.slot);
+                if self.copies.writers.get(&key).is_some_and(|last| !alive.contains(&last.node)) {
+                    self.copies.writers.remove(&key);
+                }
             }
         }
     }
@@ -206,7 +213,11 @@ impl World {
         let is_known = is_member(state, later.node) || own.is_some_and(|own| !own.is_current);
         if later.node != claim.node && is_known && claim.pinned && state.pins_volumes() {
             let (volume, here, there) = (&claim.volume, claim.node, later.node);
-            let text = format!("a task starts on {here}, but volume {volume} went to {there}");
+            let text = format!(
+                "a task starts on {here} in generation {generation}, but volume {volume} went to \
+                 {there} in generation {}",
+                later.generation
+            );
             self.violate("V4", text);
         }
     }
