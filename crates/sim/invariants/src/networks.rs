@@ -77,8 +77,18 @@ fn may_share_address(old: &Task, next: &Task) -> bool {
     let slot = |task: &Task| Some((task.service_id?, SlotKey::of(task)));
     let is_one_held = old.desired_state >= TaskState::Shutdown
         || (old.status.is_unconfirmed() != next.status.is_unconfirmed())
+        || has_just_returned(old, next)
+        || has_just_returned(next, old)
         || (next.desired_state == TaskState::Ready && old.status.state == TaskState::Running);
     is_one_held && slot(old).is_some() && slot(old) == slot(next)
+}
+
+/// Whether a replica was reported while the address of its replacement was being committed. The
+/// result is the same as if the report had come later: the orchestrator removes the replacement.
+fn has_just_returned(original: &Task, replacement: &Task) -> bool {
+    original.status.has_process()
+        && replacement.node_id.is_none()
+        && original.status.applied_at > replacement.meta.created_at
 }
 
 /// W3: networks have distinct VNIs and disjoint subnets.
