@@ -119,6 +119,41 @@ fn a_copy_that_was_superseded_while_its_node_was_off_is_not_started_on() -> Resu
 }
 
 #[test]
+#[ignore = "soak: restores one backup of the cluster state twice"]
+fn a_second_restore_does_not_give_up_the_copy_that_was_used_after_the_first() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 2)? else {
+        return Ok(());
+    };
+    database(&cluster, MOUNT, &COUNTS_STARTS)?;
+    let backup = cluster.dir().join("backup").display().to_string();
+    cluster.ctl_ok(0, &["cluster", "backup", &backup])?;
+
+    // The container on n2 keeps running without its daemon, which does not hear of the pin.
+    cluster.kill(1)?;
+    wait_listed(&cluster, 0, "volume ls", "node unavailable")?;
+    ctl(&cluster, 0, "volume pin --allow-empty data n3")?.ok()?;
+    wait_starts(&cluster, 3, 1)?;
+
+    cluster.cut_power(2)?;
+    restore_manager(&mut cluster, &backup)?;
+    cluster.resume(1)?;
+    ctl(&cluster, 0, "service update --detach --force db")?.ok()?;
+    wait_starts(&cluster, 2, 2)?;
+
+    // n3 reports first, so the claim has gone there when n2 returns.
+    cluster.cut_power(1)?;
+    restore_manager(&mut cluster, &backup)?;
+    cluster.power_on(2)?;
+    cluster.power_on(1)?;
+    wait_warning(&cluster, "volume ls", "tasks may have written to both copies")?;
+
+    ctl(&cluster, 0, "volume pin data n2")?.ok()?;
+    wait_starts(&cluster, 2, 3)?;
+    assert_eq!(on_copy(&cluster, 3, "cat /data/rows")?, "row");
+    Ok(())
+}
+
+#[test]
 #[ignore = "soak: moves a volume, and forces a new cluster"]
 fn a_forced_cluster_follows_a_lost_move_and_old_copies_can_be_pinned_and_removed() -> Result<()> {
     let Some(mut cluster) = cluster(1, 1)? else {

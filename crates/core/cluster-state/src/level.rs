@@ -23,7 +23,7 @@ use crate::compat::eviction_from_message;
 use crate::error::ApplyError;
 use crate::plan::Step;
 use crate::state::State;
-use crate::volumes::has_generations;
+use crate::volumes::{has_generations, has_resumed_copies};
 
 impl State {
     /// The feature level of the cluster.
@@ -183,6 +183,7 @@ fn fields_level(object: &Object) -> Option<u32> {
         Object::Cluster(cluster) if !cluster.clock_leads.is_empty() => {
             Some(types::level::CLOCK_LEADS)
         }
+        _ if has_resumed_copies(object) => Some(types::level::RESUMED_COPIES),
         _ if has_team_previews(object) => Some(types::level::TEAM_PREVIEWS),
         _ if has_data_history(object) => Some(types::level::DATA_HISTORY),
         _ if has_growing_volumes(object) => Some(types::level::GROWING_VOLUMES),

@@ -282,6 +282,9 @@ pub const GROWING_VOLUMES: u32 = 7;
 /// needs no deployer, and a queue in their Git source.
 pub const TEAM_PREVIEWS: u32 = 7;
 
+/// The record of a copy says that the copy was confirmed after a recovery.
+pub const RESUMED_COPIES: u32 = 7;
+
 /// A stack may be a preview or serve drills, and may be granted previews.
 pub const STACK_COPIES: u32 = 6;
 

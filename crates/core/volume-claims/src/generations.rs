@@ -11,6 +11,9 @@
 //! - The *epoch* is the one in which the claim was last confirmed. Each recovery of the cluster
 //!   state begins a new epoch, in which the nodes must report again.
 //!
+//! A recovery can fork the history of the data: an older copy is *resumed* while the node with the
+//! newer one is away. Numbers cannot order the two, so an operator must choose.
+//!
 //! [`obstacle`] keeps work off a copy that may be stale, and [`GenerationKeeper`] corrects the
 //! claims. See `design/volumes.md`.
 
@@ -20,12 +23,15 @@ mod tests;
 
 use cluster_state::State;
 use types::generation::{CopyRecord, CopyRecords, Generation};
-use types::level::COPY_GENERATIONS;
+use types::level::{COPY_GENERATIONS, RESUMED_COPIES};
 use types::{Claim, Inventory, Node, NodeId};
 
 pub use self::keeper::GenerationKeeper;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
+
+/// The epoch of a cluster that was never recovered.
+const FIRST_EPOCH: u64 = 1;
 
 /// What the next generation of a claim holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +47,7 @@ pub enum Data {
 /// Why a claimed copy must not be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
-    /// This node has a newer copy.
+    /// This node has a newer copy, or one that was resumed after an earlier recovery.
     Superseded(NodeId),
     /// This node has not reported since a recovery, so a newer copy may exist.
     Unconfirmed(NodeId),
@@ -126,8 +132,12 @@ pub fn obstacle(view: &State, claim: &Claim) -> Option<Obstacle> {
     }
 
     // Without a recovery, a claim is unconfirmed only because it is new, and nothing was lost.
-    if view.recoveries() == 0 {
+    if view.recoveries() == 0 || claim.generation.epoch == view.epoch() {
         return None;
+    }
+
+    if let Some(node) = resumed_nodes(view, claim).find(|node| *node != claim.node) {
+        return Some(Obstacle::Superseded(node));
     }
     awaited_node(view, claim).map(Obstacle::Unconfirmed)
 }
@@ -154,6 +164,7 @@ pub fn start_obstacle(
 
 /// Returns the records that a node must store for these claims, given those that it has.
 pub fn record_updates<'a>(
+    view: &State,
     claims: impl Iterator<Item = &'a Claim>,
     node: NodeId,
     stored: &CopyRecords,
@@ -163,16 +174,24 @@ pub fn record_updates<'a>(
         let key = (claim.volume.clone(), claim.slot);
         let generation = claim.generation.number;
         let is_current = claim.node == node;
+        let is_resumed = is_current
+            && claim.generation.epoch > FIRST_EPOCH
+            && view.feature_level() >= RESUMED_COPIES;
+        let resumed_in = if is_resumed { claim.generation.epoch } else { 0 };
 
         let is_due = match stored.get(&key) {
             // A copy that was never claimed has no generation.
             None => is_current && generation > 0,
-            Some(old) if old.generation == generation => old.holder != claim.node,
+            // The record is the only evidence of that use, so it stays until the claim is confirmed.
+            Some(old) if is_resumed_unnoticed(view, claim, old) => false,
+            Some(old) if old.generation == generation => {
+                old.holder != claim.node || old.resumed_in < resumed_in
+            }
             Some(old) => old.generation < generation,
         };
         if is_due {
-            let origin = claim.origin();
-            updates.insert(key, CopyRecord { generation, holder: claim.node, is_current, origin });
+            let (holder, origin) = (claim.node, claim.origin());
+            updates.insert(key, CopyRecord { generation, holder, is_current, origin, resumed_in });
         }
     }
     updates
@@ -209,6 +228,29 @@ fn is_protected(view: &State, claim: &Claim) -> bool {
 /// Whether a record of the claim's own node says that its copy was superseded later.
 fn is_superseded_by(claim: &Claim, record: &CopyRecord) -> bool {
     record.generation > claim.generation.number && !record.is_current
+}
+
+/// Whether only an operator may give up a copy that was resumed. The replication group decides for
+/// a replicated volume.
+fn guards_resumed_copies(view: &State, claim: &Claim) -> bool {
+    is_protected(view, claim) && view.replication_group_of(&claim.volume).is_none()
+}
+
+/// Whether a copy was resumed after a recovery that an unconfirmed claim knows nothing of, as when
+/// one backup is restored twice.
+fn is_resumed_unnoticed(view: &State, claim: &Claim, record: &CopyRecord) -> bool {
+    record.resumed_in > claim.generation.epoch
+        && claim.generation.epoch != view.epoch()
+        && guards_resumed_copies(view, claim)
+}
+
+/// Returns the nodes whose copies were resumed without the claim's knowledge.
+fn resumed_nodes<'a>(view: &'a State, claim: &'a Claim) -> impl Iterator<Item = NodeId> {
+    let nodes = view.inventories().iter().map(|inventory| inventory.id);
+    nodes.filter(|node| {
+        let record = record_on(view, claim, *node);
+        record.is_some_and(|record| is_resumed_unnoticed(view, claim, record))
+    })
 }
 
 fn record_on<'a>(view: &'a State, claim: &Claim, node: NodeId) -> Option<&'a CopyRecord> {

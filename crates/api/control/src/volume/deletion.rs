@@ -165,7 +165,8 @@ mod tests {
 
         let mut rejoined = cluster(&[OTHER], &[OTHER]);
         let origin = rejoined.state().claim("db", FIRST_COPY).unwrap().origin();
-        let record = CopyRecord { generation: 1, holder: HOME, is_current: true, origin };
+        let record =
+            CopyRecord { generation: 1, holder: HOME, is_current: true, origin, resumed_in: 0 };
         edit_inventory(&mut rejoined, OTHER, |inventory| {
             inventory.generations.records.insert(("db".to_owned(), FIRST_COPY), record);
         });

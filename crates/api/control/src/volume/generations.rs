@@ -79,6 +79,10 @@ pub(super) fn from_report(
         records: decode_records(state, copies),
         ..ReportedGenerations::default()
     };
+    // A disk can have this field although the restored state is of a lower level.
+    if state.feature_level() < types::level::RESUMED_COPIES {
+        next.records.values_mut().for_each(|record| record.resumed_in = 0);
+    }
     if state.feature_level() >= types::level::WRITERS {
         next.last_writes = last_writes
             .into_iter()
@@ -106,7 +110,8 @@ pub fn record_updates(state: &State, node: NodeId) -> pb::ReportVolumesResponse 
     };
 
     let claims = state.claims().iter().map(|claim| &**claim);
-    let mut updates = volume_claims::record_updates(claims, node, &inventory.generations.records);
+    let mut updates =
+        volume_claims::record_updates(state, claims, node, &inventory.generations.records);
     while updates.len() > COPY_RECORDS_MAX {
         updates.pop_last();
     }
@@ -172,7 +177,7 @@ pub fn check_start(
 
     Ok(pb::CheckStartResponse {
         wait_reason: String::new(),
-        copies: encode_records(state, &volume_claims::record_updates(claims, node, &stored)),
+        copies: encode_records(state, &volume_claims::record_updates(state, claims, node, &stored)),
     })
 }
 
@@ -200,7 +205,8 @@ fn remedy(state: &State, claim: &Claim, obstacle: Obstacle) -> String {
              to continue with the older data, run {keep}"
         ),
         Obstacle::Superseded(node) if may_have_volume(state, node, &claim.volume) => format!(
-            "select the newer copy with {}, or keep this one with {keep}",
+            "tasks may have written to both copies; select that one with {}, or keep this one \
+             with {keep}",
             pin(state, claim, node)
         ),
         Obstacle::Superseded(_) => format!(

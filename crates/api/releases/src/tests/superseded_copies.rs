@@ -31,6 +31,7 @@ fn restored_shop() -> Shop {
 fn report_write(shop: &mut Shop, node: NodeId, time_ns: u64) {
     let claim = shop.0.state.claim(VOLUME, 1).unwrap();
     let record = CopyRecord {
+        resumed_in: 0,
         generation: claim.generation.number,
         holder: claim.node,
         is_current: false,

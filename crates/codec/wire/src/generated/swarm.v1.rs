@@ -1678,6 +1678,9 @@ pub struct CopyRecord {
     pub current: bool,
     #[prost(string, tag = "6")]
     pub origin: ::prost::alloc::string::String,
+    /// The epoch in which this copy was confirmed after a recovery, or 0.
+    #[prost(uint64, tag = "7")]
+    pub resumed_in: u64,
 }
 /// A place that holds backups.
 #[derive(Clone, PartialEq, ::prost::Message)]

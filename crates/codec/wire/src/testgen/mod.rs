@@ -363,6 +363,7 @@ impl Gen {
                 holder: NodeId::random(&mut g.0),
                 is_current: g.flip(),
                 origin: g.text(),
+                resumed_in: g.number(),
             };
             ((g.text(), g.number()), record)
         });

@@ -31,3 +31,11 @@ pub(crate) fn has_generations(object: &Object) -> bool {
         _ => false,
     }
 }
+
+/// Whether an object needs [`types::level::RESUMED_COPIES`].
+pub(crate) fn has_resumed_copies(object: &Object) -> bool {
+    let Object::Inventory(inventory) = object else {
+        return false;
+    };
+    inventory.generations.records.values().any(|record| record.resumed_in != 0)
+}

@@ -6,4 +6,4 @@ mod operations;
 mod replication;
 
 pub(crate) use claims::ClaimIndex;
-pub(crate) use generations::has_generations;
+pub(crate) use generations::{has_generations, has_resumed_copies};

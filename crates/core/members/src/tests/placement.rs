@@ -35,7 +35,13 @@ fn report_copy(world: &mut World, records: &[(u64, u64)]) {
         inventory.local.insert("data".to_owned());
         inventory.generations.records.clear();
         for &(slot, generation) in records {
-            let record = CopyRecord { generation, holder, is_current: false, origin: "o".into() };
+            let record = CopyRecord {
+                generation,
+                holder,
+                is_current: false,
+                origin: "o".into(),
+                resumed_in: 0,
+            };
             inventory.generations.records.insert(("data".to_owned(), slot), record);
         }
     });

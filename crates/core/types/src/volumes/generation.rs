@@ -38,6 +38,9 @@ pub struct CopyRecord {
     pub is_current: bool,
     /// The origin of the holder's data.
     pub origin: String,
+    /// The epoch in which this copy was confirmed after a recovery. It is 0 for any other copy, and
+    /// below [`RESUMED_COPIES`](crate::level::RESUMED_COPIES).
+    pub resumed_in: u64,
 }
 
 /// Copy records by volume name and slot.

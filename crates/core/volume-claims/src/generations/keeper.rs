@@ -13,8 +13,8 @@ use types::task::Eviction;
 use types::{Claim, ClaimId, Task, TaskState, Timestamp};
 
 use super::{
-    Data, NewerCopy, awaited_node, is_protected, is_stale, is_superseded_by, newer_copy,
-    next_generation, record_on,
+    Data, FIRST_EPOCH, NewerCopy, awaited_node, guards_resumed_copies, is_protected, is_stale,
+    is_superseded_by, newer_copy, next_generation, record_on, resumed_nodes,
 };
 use crate::assignment::mounts;
 
@@ -140,7 +140,8 @@ fn decide(view: &State, claim: &Claim) -> Decision {
     if claim.generation.epoch == view.epoch() {
         return Decision::Settled;
     }
-    if awaited_node(view, claim).is_some() {
+    let is_contested = resumed_nodes(view, claim).any(|node| node != claim.node);
+    if is_contested || awaited_node(view, claim).is_some() {
         return Decision::Wait;
     }
 
@@ -161,8 +162,16 @@ fn may_follow(view: &State, claim: &Claim, newer: NewerCopy<'_>) -> bool {
 
     // Tasks may have written to a confirmed copy, and then each copy has data that the other lacks.
     let claimed_record = record_on(view, claim, claim.node);
-    let was_held_back = claim.generation.epoch != view.epoch()
-        || claimed_record.is_some_and(|record| is_superseded_by(claim, record));
+    let knows_successor = claimed_record.is_some_and(|record| is_superseded_by(claim, record));
+    let was_held_back = claim.generation.epoch != view.epoch() || knows_successor;
+
+    // The same is true of a copy that an earlier recovery has confirmed without the newer one.
+    let is_claimed_copy_resumed = claim.generation.epoch > FIRST_EPOCH
+        && !knows_successor
+        && guards_resumed_copies(view, claim);
+    if is_claimed_copy_resumed || resumed_nodes(view, claim).any(|node| node != newer.node) {
+        return false;
+    }
 
     let is_newer_copy_gone = view.inventories().get(newer.node).is_some_and(|inventory| {
         !is_stale(view, inventory)

@@ -16,6 +16,8 @@ use types::{
 
 use super::*;
 
+mod repeated_recoveries;
+
 /// Three nodes. Task `MIN` is assigned to node 1, which holds the pinned volume `data`.
 struct Copies {
     world: World,
@@ -30,7 +32,11 @@ test_state::extends_world!(Copies);
 
 impl Copies {
     fn new() -> Self {
-        let mut world = World::at_level(COPY_GENERATIONS, 3);
+        Self::at_level(COPY_GENERATIONS)
+    }
+
+    fn at_level(level: u32) -> Self {
+        let mut world = World::at_level(level, 3);
         let spec = specs::service("db").with_mount(mounts::volume("data", &[]));
         let service = Service::new(ServiceId::MIN, spec);
         let mut task = Task::new(TaskId::MIN, service.spec.clone());
@@ -113,7 +119,7 @@ impl Copies {
             }]);
             let claims = self.world.state.claims().iter().map(|claim| &**claim);
             if let Some(disk) = self.disks.get_mut(&id) {
-                disk.append(&mut record_updates(claims, id, disk));
+                disk.append(&mut record_updates(&self.world.state, claims, id, disk));
             }
         }
     }

@@ -183,7 +183,7 @@ impl World {
             replication: known.map(|known| known.replication.clone()).unwrap_or_default(),
         };
         let claims = state.claims().iter().map(|claim| &**claim);
-        let updates = volume_claims::record_updates(claims, host.id, &host.records);
+        let updates = volume_claims::record_updates(state, claims, host.id, &host.records);
         match known {
             Some(known) if **known == inventory => {}
             Some(_) => self.commit(Action::Update(inventory.into())),
@@ -269,7 +269,7 @@ impl World {
         if is_blocked || !self.fleet.start(host.id, task.id, &volumes) {
             return false;
         }
-        let updates = volume_claims::record_updates(claims, host.id, &host.records);
+        let updates = volume_claims::record_updates(state, claims, host.id, &host.records);
         host.records.extend(updates);
         host.tasks.insert(task.id, (TaskState::Running, volumes));
         self.show(|| format!("n{at} starts a task"));

@@ -26,8 +26,13 @@ impl World {
     /// Lets a node report a member's copy, and returns that node.
     fn report_copy(&mut self, node_number: u128, slot: u64) -> NodeId {
         let node = NodeId::from_u128(node_number).unwrap();
-        let record =
-            CopyRecord { generation: 1, holder: node, is_current: true, origin: "old".to_owned() };
+        let record = CopyRecord {
+            generation: 1,
+            holder: node,
+            is_current: true,
+            origin: "old".to_owned(),
+            resumed_in: 0,
+        };
 
         let mut inventory = Inventory::clone(self.state().inventories().get(node).unwrap());
         inventory.local.insert("db-data".to_owned());

@@ -17,6 +17,7 @@ pub fn records(all: &CopyRecords) -> Vec<v1::CopyRecord> {
         holder_id: id_bytes(record.holder.to_bytes()),
         current: record.is_current,
         origin: record.origin.clone(),
+        resumed_in: record.resumed_in,
     };
     all.iter().map(convert).collect()
 }
@@ -32,6 +33,7 @@ pub fn read_records(all: impl IntoIterator<Item = v1::CopyRecord>) -> Result<Cop
             holder: id("holder_id", &stored.holder_id, NodeId::from_bytes)?,
             is_current: stored.current,
             origin: stored.origin,
+            resumed_in: stored.resumed_in,
         };
         Ok(((stored.volume, stored.slot), record))
     };
