@@ -42,6 +42,7 @@ pub struct Checker {
     starts_first: BTreeMap<ServiceId, Option<Timestamp>>,
     /// The start time and state version of each service's latest update.
     pub(crate) updates: BTreeMap<ServiceId, (Timestamp, u64)>,
+    addresses: networks::Addresses,
     interference: releases::Interference,
     lost_before_upgrade: stops::LostBeforeUpgrade,
     /// Creations in the last minute, by slot.
@@ -68,8 +69,8 @@ impl Checker {
         let (before, after) = around;
         self.interference.check(around, commit)?;
         self.lost_before_upgrade.observe(around);
+        self.addresses.check(after, commit)?;
         for change in &commit.changes {
-            networks::check(after, change)?;
             match change {
                 Change::Service(diff) => {
                     services::check(before, after, diff, releases::is_of_release(commit))?;

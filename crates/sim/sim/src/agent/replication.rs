@@ -44,8 +44,9 @@ pub(crate) struct ReplicatedVolumes {
     /// The times until which the link between the copies is cut, and each disk returns errors.
     cut_until: u64,
     broken_until: BTreeMap<NodeId, u64>,
-    /// Whether writes may be missing, because the cluster has lost sight of all copies, or an
-    /// operator has forced the promotion of one that is behind.
+    /// The nodes whose disks have failed at some time, so that their copies can be behind.
+    failed_disks: BTreeSet<NodeId>,
+    /// Whether writes may be missing, because the cluster has lost sight of all copies.
     is_abandoned: bool,
 }
 
@@ -75,6 +76,7 @@ impl ReplicatedVolumes {
             writers: BTreeSet::new(),
             cut_until: 0,
             broken_until: BTreeMap::new(),
+            failed_disks: BTreeSet::new(),
             is_abandoned: false,
         }
     }

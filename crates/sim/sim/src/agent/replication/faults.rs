@@ -49,6 +49,7 @@ impl World {
             _ => {
                 self.replication.fleet.set_disk_broken(node, true);
                 self.replication.broken_until.insert(node, self.now + us);
+                self.replication.failed_disks.insert(node);
             }
         }
     }
@@ -109,9 +110,14 @@ impl World {
         };
         let (id, primary) = (group.id, group.spec.primary);
 
-        // The operator accepts the loss of the writes that only the standby had.
-        let audit = self.replication.fleet.audit(primary, Some(id), REPLICATED_SERVICE);
-        self.replication.is_abandoned |= audit.is_err();
+        // Only a primary whose disk has failed can lack writes. The operator accepts that loss.
+        if let Err(found) = self.replication.fleet.audit(primary, Some(id), REPLICATED_SERVICE) {
+            if self.replication.failed_disks.contains(&primary) {
+                self.replication.fleet.accept_loss(REPLICATED_SERVICE);
+            } else if !self.replication.is_abandoned {
+                self.violate(found.rule, found.text);
+            }
+        }
 
         let request = pb::PromoteMirrorRequest {
             volume: REPLICATED_SERVICE.to_owned(),
