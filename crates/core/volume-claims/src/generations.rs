@@ -11,27 +11,23 @@
 //! - The *epoch* is the one in which the claim was last confirmed. Each recovery of the cluster
 //!   state begins a new epoch, in which the nodes must report again.
 //!
-//! A recovery can fork the history of the data: an older copy is *resumed* while the node with the
-//! newer one is away. Numbers cannot order the two, so an operator must choose.
-//!
 //! [`obstacle`] keeps work off a copy that may be stale, and [`GenerationKeeper`] corrects the
 //! claims. See `design/volumes.md`.
 
 mod keeper;
+mod resumed;
 #[cfg(test)]
 mod tests;
 
 use cluster_state::State;
 use types::generation::{CopyRecord, CopyRecords, Generation};
-use types::level::{COPY_GENERATIONS, RESUMED_COPIES};
+use types::level::COPY_GENERATIONS;
 use types::{Claim, Inventory, Node, NodeId};
 
 pub use self::keeper::GenerationKeeper;
+pub use self::resumed::reopened_claims;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
-
-/// The epoch of a cluster that was never recovered.
-const FIRST_EPOCH: u64 = 1;
 
 /// What the next generation of a claim holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,7 +88,7 @@ pub fn next_generation(view: &State, claim: &Claim, data: Data) -> Generation {
     };
 
     // Use the time, so that the number also exceeds those on nodes that are away, and that the
-    // cluster state has forgotten. A clock that is behind causes an obstacle, and no data loss.
+    // cluster state has forgotten. If that fails, an operator must choose: see `resumed`.
     let number = (view.time().0 / NANOS_PER_MILLI).max(highest_known.saturating_add(1));
     Generation {
         number,
@@ -128,6 +124,11 @@ pub fn pinned_generation(view: &State, claim: &Claim, node: NodeId, is_empty: bo
 /// Returns why no task, backup or move may start on a claimed copy now.
 pub fn obstacle(view: &State, claim: &Claim) -> Option<Obstacle> {
     if let Some(newer) = newer_copy(view, claim).filter(|newer| newer.node != claim.node) {
+        // The claim's own node can still report that the two copies have not diverged.
+        let may_clear = is_report_due(view, claim.node) && !view.is_node_lost(claim.node);
+        if may_clear && resumed::is_claimed_copy_contested(view, claim, newer) {
+            return Some(Obstacle::Unconfirmed(claim.node));
+        }
         return Some(Obstacle::Superseded(newer.node));
     }
 
@@ -136,7 +137,7 @@ pub fn obstacle(view: &State, claim: &Claim) -> Option<Obstacle> {
         return None;
     }
 
-    if let Some(node) = resumed_nodes(view, claim).find(|node| *node != claim.node) {
+    if let Some(node) = resumed::rival_of(view, claim, claim.node) {
         return Some(Obstacle::Superseded(node));
     }
     awaited_node(view, claim).map(Obstacle::Unconfirmed)
@@ -174,16 +175,13 @@ pub fn record_updates<'a>(
         let key = (claim.volume.clone(), claim.slot);
         let generation = claim.generation.number;
         let is_current = claim.node == node;
-        let is_resumed = is_current
-            && claim.generation.epoch > FIRST_EPOCH
-            && view.feature_level() >= RESUMED_COPIES;
-        let resumed_in = if is_resumed { claim.generation.epoch } else { 0 };
+        let resumed_in = if is_current { resumed::epoch_to_record(view, claim) } else { 0 };
 
         let is_due = match stored.get(&key) {
             // A copy that was never claimed has no generation.
             None => is_current && generation > 0,
-            // The record is the only evidence of that use, so it stays until the claim is confirmed.
-            Some(old) if is_resumed_unnoticed(view, claim, old) => false,
+            // It is the only evidence of that use, so it stays until the claim is confirmed.
+            Some(old) if resumed::is_unnoticed(view, claim, old) => false,
             Some(old) if old.generation == generation => {
                 old.holder != claim.node || old.resumed_in < resumed_in
             }
@@ -198,8 +196,13 @@ pub fn record_updates<'a>(
 }
 
 /// Whether a node's copy of a claimed volume is the current one. Returns `None` for a copy without
-/// a generation, unless it is the claimed one.
+/// a generation, unless it is the claimed one. While an operator must choose between a resumed
+/// copy and another, both are current.
 pub fn is_current_copy(view: &State, claim: &Claim, node: NodeId) -> Option<bool> {
+    if resumed::is_contested(view, claim, node) {
+        return Some(true);
+    }
+
     let record = record_on(view, claim, node);
     if let Some(newer) = newer_copy(view, claim) {
         if newer.node == node {
@@ -228,29 +231,6 @@ fn is_protected(view: &State, claim: &Claim) -> bool {
 /// Whether a record of the claim's own node says that its copy was superseded later.
 fn is_superseded_by(claim: &Claim, record: &CopyRecord) -> bool {
     record.generation > claim.generation.number && !record.is_current
-}
-
-/// Whether only an operator may give up a copy that was resumed. The replication group decides for
-/// a replicated volume.
-fn guards_resumed_copies(view: &State, claim: &Claim) -> bool {
-    is_protected(view, claim) && view.replication_group_of(&claim.volume).is_none()
-}
-
-/// Whether a copy was resumed after a recovery that an unconfirmed claim knows nothing of, as when
-/// one backup is restored twice.
-fn is_resumed_unnoticed(view: &State, claim: &Claim, record: &CopyRecord) -> bool {
-    record.resumed_in > claim.generation.epoch
-        && claim.generation.epoch != view.epoch()
-        && guards_resumed_copies(view, claim)
-}
-
-/// Returns the nodes whose copies were resumed without the claim's knowledge.
-fn resumed_nodes<'a>(view: &'a State, claim: &'a Claim) -> impl Iterator<Item = NodeId> {
-    let nodes = view.inventories().iter().map(|inventory| inventory.id);
-    nodes.filter(|node| {
-        let record = record_on(view, claim, *node);
-        record.is_some_and(|record| is_resumed_unnoticed(view, claim, record))
-    })
 }
 
 fn record_on<'a>(view: &'a State, claim: &Claim, node: NodeId) -> Option<&'a CopyRecord> {

@@ -53,7 +53,7 @@ pub use fence::{
 };
 pub use generations::{
     Data, GenerationKeeper, Obstacle, is_current_copy, is_report_due, next_generation, obstacle,
-    pinned_generation, record_updates, start_obstacle,
+    pinned_generation, record_updates, reopened_claims, start_obstacle,
 };
 pub use groups::{Group, Groups, single_namespace};
 pub use image::{has_image_volumes, is_awaited, may_have_claims, needs_first_claim};

@@ -13,8 +13,8 @@ use types::task::Eviction;
 use types::{Claim, ClaimId, Task, TaskState, Timestamp};
 
 use super::{
-    Data, FIRST_EPOCH, NewerCopy, awaited_node, guards_resumed_copies, is_protected, is_stale,
-    is_superseded_by, newer_copy, next_generation, record_on, resumed_nodes,
+    Data, NewerCopy, awaited_node, is_protected, is_stale, is_superseded_by, newer_copy,
+    next_generation, record_on, resumed,
 };
 use crate::assignment::mounts;
 
@@ -140,7 +140,7 @@ fn decide(view: &State, claim: &Claim) -> Decision {
     if claim.generation.epoch == view.epoch() {
         return Decision::Settled;
     }
-    let is_contested = resumed_nodes(view, claim).any(|node| node != claim.node);
+    let is_contested = resumed::rival_of(view, claim, claim.node).is_some();
     if is_contested || awaited_node(view, claim).is_some() {
         return Decision::Wait;
     }
@@ -159,19 +159,16 @@ fn may_follow(view: &State, claim: &Claim, newer: NewerCopy<'_>) -> bool {
     if newer.node == claim.node {
         return true;
     }
+    if resumed::is_claimed_copy_contested(view, claim, newer)
+        || resumed::rival_of(view, claim, newer.node).is_some()
+    {
+        return false;
+    }
 
     // Tasks may have written to a confirmed copy, and then each copy has data that the other lacks.
     let claimed_record = record_on(view, claim, claim.node);
-    let knows_successor = claimed_record.is_some_and(|record| is_superseded_by(claim, record));
-    let was_held_back = claim.generation.epoch != view.epoch() || knows_successor;
-
-    // The same is true of a copy that an earlier recovery has confirmed without the newer one.
-    let is_claimed_copy_resumed = claim.generation.epoch > FIRST_EPOCH
-        && !knows_successor
-        && guards_resumed_copies(view, claim);
-    if is_claimed_copy_resumed || resumed_nodes(view, claim).any(|node| node != newer.node) {
-        return false;
-    }
+    let was_held_back = claim.generation.epoch != view.epoch()
+        || claimed_record.is_some_and(|record| is_superseded_by(claim, record));
 
     let is_newer_copy_gone = view.inventories().get(newer.node).is_some_and(|inventory| {
         !is_stale(view, inventory)

@@ -113,10 +113,12 @@ impl Copies {
                     ..ReportedGenerations::default()
                 },
             };
-            self.write([match known {
+            let reopened = reopened_claims(&self.state, &inventory).into_iter();
+            let report = match known {
                 Some(_) => Action::Update(inventory.into()),
                 None => Action::Create(inventory.into()),
-            }]);
+            };
+            self.write(reopened.map(|claim| Action::Update(claim.into())).chain([report]));
             let claims = self.world.state.claims().iter().map(|claim| &**claim);
             if let Some(disk) = self.disks.get_mut(&id) {
                 disk.append(&mut record_updates(&self.world.state, claims, id, disk));

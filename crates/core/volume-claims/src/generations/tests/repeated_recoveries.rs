@@ -7,7 +7,7 @@ use super::*;
 const HOUR: Duration = Duration::from_secs(3_600);
 const ORDERS: [[u128; 3]; 3] = [[1, 2, 3], [2, 1, 3], [3, 2, 1]];
 
-/// Ways to go on with the copy on node 1 while node 2 is away.
+/// Ways to continue with the copy on node 1 while node 2 is away.
 const RESUMPTIONS: [fn(&mut Copies); 2] = [pin_old_copy, keep_running];
 
 fn pin_old_copy(world: &mut Copies) {
@@ -50,6 +50,9 @@ fn restore_again(world: &mut Copies, changes: impl FnOnce(&mut Copies)) {
 fn assert_operator_chooses(world: &mut Copies, choice: u128) {
     let other = if world.claim().node == node(1) { node(2) } else { node(1) };
     assert_eq!(world.obstacle(), Some(Obstacle::Superseded(other)));
+    for id in [1, 2] {
+        assert_eq!(is_current_copy(&world.state, &world.claim(), node(id)), Some(true));
+    }
 
     world.pin(choice, false);
     world.report(&[1, 2, 3]);
@@ -99,6 +102,51 @@ fn a_used_copy_counts_although_its_node_returns_late() {
     world.set_state(1, NodeState::Ready);
     world.report(&[1]);
     assert_operator_chooses(&mut world, 1);
+}
+
+#[test]
+fn a_used_copy_counts_although_its_node_returns_after_the_confirmation() {
+    let mut world = after_unheard_move(NEWEST);
+    restore_again(&mut world, pin_old_copy);
+    world.set_state(1, NodeState::Down);
+    world.busy.insert(node(2));
+    world.report(&[2, 3]);
+    assert_eq!((world.claim().node, world.obstacle()), (node(2), None));
+
+    world.set_state(1, NodeState::Ready);
+    world.report(&[1]);
+    assert_operator_chooses(&mut world, 1);
+}
+
+#[test]
+fn a_move_of_the_used_copy_does_not_clear_the_way_for_the_other() {
+    for order in ORDERS {
+        let mut world = after_unheard_move(NEWEST);
+        pin_old_copy(&mut world);
+        world.lose(|world| {
+            world.move_to(3);
+            world.report(&[1, 3]);
+        });
+        world.report(&order);
+
+        let claim = world.claim();
+        assert_eq!(obstacle(&world.state, &claim), Some(Obstacle::Superseded(node(2))));
+        let copies = [1, 2, 3].map(|id| is_current_copy(&world.state, &claim, node(id)));
+        assert_eq!(copies, [Some(false), Some(true), Some(true)]);
+    }
+}
+
+#[test]
+fn no_choice_is_offered_before_the_node_of_the_used_copy_has_reported() {
+    let mut world = Copies::at_level(NEWEST);
+    world.lose(|_| {});
+    world.report(&[1, 2, 3]);
+    world.lose(|world| {
+        world.move_to(2);
+        world.report(&[1, 2]);
+    });
+    world.report(&[2]);
+    assert_eq!(obstacle(&world.state, &world.claim()), Some(Obstacle::Unconfirmed(node(1))));
 }
 
 #[test]
