@@ -36,7 +36,8 @@ choose_toolchain() {
     local rust=${XDG_CACHE_HOME:-$HOME/.cache}/swarmd-tools/cross-rust
     if [ ! -x "$rust/bin/cargo" ]; then
         ! rustup target add aarch64-unknown-linux-gnu || return 0
-        micromamba create -q -y -p "$rust" -c conda-forge rust=1.96.0 rust-src=1.96.0
+        micromamba create -q -y -p "$rust" -c conda-forge "rust>=1.100" "rust-src>=1.100" ||
+            die "neither rustup nor conda-forge provides Rust 1.100 for arm64"
     fi
     export PATH=$rust/bin:$PATH CARGO=$rust/bin/cargo CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER=/usr/bin/gcc
 }

@@ -13,7 +13,7 @@ concurrency:
 env:
   CARGO_INCREMENTAL: "0"
   # The version that builds releases, so that a new lint fails no unrelated change.
-  RUSTUP_TOOLCHAIN: "1.95.0"
+  RUSTUP_TOOLCHAIN: "1.100.1"
 
 jobs:
   lint:

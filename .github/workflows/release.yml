@@ -16,7 +16,7 @@ defaults:
 
 env:
   # It takes precedence over rust-toolchain.toml.
-  RUSTUP_TOOLCHAIN: "1.95.0"
+  RUSTUP_TOOLCHAIN: "1.100.1"
   RELEASE_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/v{version}
 
 jobs:

@@ -10,8 +10,8 @@ use anyhow::{Context, ensure};
 use bollard::Docker;
 use bollard::models::{ContainerCreateBody, HostConfig};
 use bollard::query_parameters::{
-    CreateContainerOptions, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
-    StartContainerOptions,
+    CreateContainerOptions, InspectImageOptions, ListContainersOptionsBuilder,
+    RemoveContainerOptionsBuilder, StartContainerOptions,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
@@ -66,7 +66,7 @@ struct Report {
 /// If there is no engine or no image, or containers do not start.
 pub(crate) async fn run(args: &Args, format: Format) -> anyhow::Result<()> {
     let engine = Docker::connect_with_local_defaults()?.negotiate_version().await?;
-    let image = engine.inspect_image(&args.image).await;
+    let image = engine.inspect_image(&args.image, None::<InspectImageOptions>).await;
     image.with_context(|| format!("find image {}; name one with --image", args.image))?;
     let mut rounds = Vec::new();
     for _ in 0..args.rounds {

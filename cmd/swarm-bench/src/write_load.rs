@@ -104,7 +104,7 @@ fn longest_gap(since: Instant, mut times: Vec<Instant>, until: Instant) -> Durat
 async fn write(client: ControlClient<Channel>, writer: String, journal: Journal) {
     let mut ticks = tokio::time::interval(WRITE_PERIOD);
     let mut in_flight = JoinSet::new();
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         ticks.tick().await;
         while in_flight.try_join_next().is_some() {}
         let name = format!("{writer}-{number}");

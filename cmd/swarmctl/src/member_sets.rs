@@ -1,6 +1,5 @@
 //! `--ignore-members`, and the output of commands that wait for a member of a set.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use clap::Args;
@@ -125,7 +124,7 @@ pub(crate) async fn follow_drain_waits(
     client: &Client,
     ids: &[String],
     mut shown: Vec<String>,
-) -> Infallible {
+) -> ! {
     let mut wait = Wait::begin().every(POLL);
     loop {
         wait.pause().await;

@@ -136,7 +136,7 @@ fn follow(lab: &Lab, page: &str) -> Result<Transcript> {
     let began = Instant::now();
 
     let mut transcript = Transcript::default();
-    for pair in parts.chunks_exact(2) {
+    for pair in parts.as_chunks::<2>().0 {
         transcript.manual_steps += perform(lab, pair[0])?;
 
         let (language, body) = pair[1].split_once('\n').context("an empty block")?;

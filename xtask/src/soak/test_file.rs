@@ -96,9 +96,7 @@ fn mentioned_files(text: &str) -> BTreeSet<String> {
 
 /// Returns a hash that is short enough to leave the record readable.
 pub(super) fn hash(text: &str) -> String {
-    let mut digits = format!("{:x}", Sha256::digest(text));
-    digits.truncate(12);
-    digits
+    Sha256::digest(text)[..6].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -279,8 +279,8 @@ pub fn issue(
 /// Returns 256 random bits.
 pub(super) fn random_secret(entropy: &mut dyn Entropy) -> [u8; 32] {
     let mut secret = [0; 32];
-    for half in secret.chunks_exact_mut(16) {
-        half.copy_from_slice(&entropy.next_u128().to_be_bytes());
+    for half in secret.as_chunks_mut().0 {
+        *half = entropy.next_u128().to_be_bytes();
     }
     secret
 }

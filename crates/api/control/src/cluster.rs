@@ -89,8 +89,8 @@ pub fn update(
 /// Generates a join token for a root certificate.
 pub fn fresh_token(root_pem: &[u8], entropy: &mut dyn Entropy) -> String {
     let mut secret = [0; 16];
-    for half in secret.chunks_exact_mut(8) {
-        half.copy_from_slice(&entropy.next_u64().to_be_bytes());
+    for half in secret.as_chunks_mut().0 {
+        *half = entropy.next_u64().to_be_bytes();
     }
     JoinToken::new(root_pem, secret).to_string()
 }

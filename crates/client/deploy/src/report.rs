@@ -133,7 +133,7 @@ impl Report {
         let mut change = Box::pin(change);
         let outcome = tokio::select! {
             outcome = &mut change => outcome,
-            never = Box::pin(observer.run(screen)) => match never {},
+            never = Box::pin(observer.run(screen)) => never,
         };
 
         let is_interrupted = matches!(&outcome, Err(CliError::NotConverged(why))

@@ -85,28 +85,48 @@ lookup!(
     ///
     /// # Errors
     /// Fails unless exactly one matches.
-    service, api::Service, list_services, ListServicesRequest, list_services_request, services
+    service,
+    api::Service,
+    list_services,
+    ListServicesRequest,
+    list_services_request,
+    services
 );
 lookup!(
     /// Finds a secret.
     ///
     /// # Errors
     /// Fails unless exactly one matches.
-    secret, api::Secret, list_secrets, ListSecretsRequest, list_secrets_request, secrets
+    secret,
+    api::Secret,
+    list_secrets,
+    ListSecretsRequest,
+    list_secrets_request,
+    secrets
 );
 lookup!(
     /// Finds a config.
     ///
     /// # Errors
     /// Fails unless exactly one matches.
-    config, api::Config, list_configs, ListConfigsRequest, list_configs_request, configs
+    config,
+    api::Config,
+    list_configs,
+    ListConfigsRequest,
+    list_configs_request,
+    configs
 );
 lookup!(
     /// Finds a network.
     ///
     /// # Errors
     /// Fails unless exactly one matches.
-    network, api::Network, list_networks, ListNetworksRequest, list_networks_request, networks,
+    network,
+    api::Network,
+    list_networks,
+    ListNetworksRequest,
+    list_networks_request,
+    networks,
     appdata
 );
 lookup!(
@@ -114,7 +134,12 @@ lookup!(
     ///
     /// # Errors
     /// Fails unless exactly one matches.
-    other_node, api::Node, list_nodes, ListNodesRequest, list_nodes_request, nodes
+    other_node,
+    api::Node,
+    list_nodes,
+    ListNodesRequest,
+    list_nodes_request,
+    nodes
 );
 
 /// Finds a node by host name or ID. `self` means the connected manager.

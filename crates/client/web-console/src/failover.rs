@@ -2,7 +2,6 @@
 //!
 //! A machine that loses power closes no connection, so only a probe can tell that it is gone.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use manager_client::client::Client;
@@ -46,7 +45,7 @@ async fn probe(client: &Client) -> Option<StatusResponse> {
 
 /// Probes the current manager. Replaces it if it does not answer, or if it has no quorum and
 /// another one has.
-pub(crate) async fn run(current: &watch::Sender<Connection>, managers: &[Endpoint]) -> Infallible {
+pub(crate) async fn run(current: &watch::Sender<Connection>, managers: &[Endpoint]) -> ! {
     let mut cluster_id = String::new();
     loop {
         let client = current.borrow().client.clone();

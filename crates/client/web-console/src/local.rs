@@ -1,6 +1,5 @@
 //! Serves the console on loopback.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -69,14 +68,14 @@ impl LocalConsole {
     }
 
     /// Serves until it is dropped.
-    pub async fn serve(self) -> Infallible {
+    pub async fn serve(self) -> ! {
         tokio::select! {
             never = Box::pin(failover::run(&self.shared.connection, &self.managers)) => never,
             never = self.accept() => never,
         }
     }
 
-    async fn accept(&self) -> Infallible {
+    async fn accept(&self) -> ! {
         let mut connections = JoinSet::new();
         loop {
             // Without IPv6, this is only a placeholder for a branch that is disabled below.

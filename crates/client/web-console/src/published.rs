@@ -1,6 +1,5 @@
 //! Serves the console behind the ingress, to users who have logged in with a link.
 
-use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +54,7 @@ pub trait Manager: Send + Sync + 'static {
 }
 
 /// Serves the connections of the node's proxy until it is dropped.
-pub async fn serve(listener: UnixListener, manager: Arc<dyn Manager>) -> Infallible {
+pub async fn serve(listener: UnixListener, manager: Arc<dyn Manager>) -> ! {
     let mut connections = JoinSet::new();
     loop {
         let Ok((stream, _)) = listener.accept().await else {

@@ -65,8 +65,8 @@ impl Key {
     /// Generates a key from the caller's entropy.
     pub fn draw(entropy: &mut dyn Entropy) -> Self {
         let mut bytes = [0; KEY_BYTES];
-        for part in bytes.chunks_exact_mut(8) {
-            part.copy_from_slice(&entropy.next_u64().to_be_bytes());
+        for part in bytes.as_chunks_mut().0 {
+            *part = entropy.next_u64().to_be_bytes();
         }
         Self::new(bytes)
     }

@@ -33,6 +33,18 @@ fn due(calendar: &Calendar, from: Timestamp, hours: u64) -> Vec<String> {
 }
 
 #[test]
+fn unusual_expressions_that_releases_have_stored_keep_their_meaning() {
+    let from = at(2026, 1, 30, 12, 0);
+    for (cron, next) in [
+        ("0 0 5, * *", at(2026, 2, 5, 0, 0)),
+        ("0 0 * * 1,L", at(2026, 2, 2, 0, 0)),
+        ("0 0 0 1 1 * */2", at(2027, 1, 1, 0, 0)),
+    ] {
+        assert_eq!(calendar(cron, "").next_after(from), Some(next), "{cron}");
+    }
+}
+
+#[test]
 fn expressions_are_due_when_cron_says() {
     let from = at(2026, 1, 30, 12, 0);
     let cases = [

@@ -3,7 +3,7 @@
 //! A stage plans on a snapshot, so each step is checked against the latest state before it is
 //! proposed. A step whose guards fail is dropped, and the conflicting change triggers a new plan.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use types::{Claim, ClaimId, Node, NodeId, Service, ServiceId, Task, TaskId, Timestamp};
 
 use crate::action::{Action, Transaction};
@@ -51,10 +51,10 @@ pub enum Guard {
 }
 
 /// The guards of a step. Most steps place one task, and need no heap allocation.
-pub(crate) type Guards = SmallVec<[Guard; 2]>;
+pub(crate) type Guards = SmallVec<Guard, 2>;
 
 /// The actions of a step. A single action needs no heap allocation.
-pub(crate) type Actions = SmallVec<[Action; 1]>;
+pub(crate) type Actions = SmallVec<Action, 1>;
 
 /// Actions that are applied atomically.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -78,7 +78,7 @@ impl Step {
 
     /// A single action with one guard.
     pub fn guarded(guard: Guard, action: Action) -> Self {
-        Self { guards: smallvec![guard], actions: [action].into() }
+        Self { guards: [guard].into(), actions: [action].into() }
     }
 }
 

@@ -4,7 +4,6 @@
 //! balancers. It also confirms each version of the network state that it has applied, so that the
 //! other nodes can stop their own tasks.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use rpc::compat;
@@ -61,7 +60,7 @@ pub(crate) async fn can_confirm(session: Channel) -> Result<bool, Status> {
 }
 
 /// Reports each version of the network state that has been applied to the kernel.
-pub(crate) async fn confirm(session: Channel, mut applied: watch::Receiver<u64>) -> Infallible {
+pub(crate) async fn confirm(session: Channel, mut applied: watch::Receiver<u64>) -> ! {
     let mut client = NetworksClient::new(session);
     loop {
         let version = *applied.borrow_and_update();
@@ -70,7 +69,7 @@ pub(crate) async fn confirm(session: Channel, mut applied: watch::Receiver<u64>)
         // A failed confirmation is repeated. A successful one holds until the next version.
         sleep(CALL_INTERVAL).await;
         if answer.is_ok() && applied.changed().await.is_err() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
     }
 }

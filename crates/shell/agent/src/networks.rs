@@ -70,7 +70,7 @@ async fn listen(
         ended = apply_updates(first, stream, node, desired) => ended,
         // Confirm only after the first message, because the leader ignores a version that it has
         // not sent.
-        never = drain::confirm(session, applied), if confirms => match never {},
+        never = drain::confirm(session, applied), if confirms => never,
     }
 }
 

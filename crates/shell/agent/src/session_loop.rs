@@ -168,7 +168,7 @@ impl SessionLoop {
         tokio::select! {
             biased;
             cache = startup => cache,
-            never = keep_alive => match never {},
+            never = keep_alive => never,
         }
     }
 

@@ -23,7 +23,6 @@ mod site;
 mod turns;
 mod workspace;
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -66,12 +65,12 @@ impl Runner {
         let session = Session::new(self, inputs, outputs.clone());
         tokio::select! {
             () = Box::pin(session.run()) => {}
-            never = report_alive(&outputs) => match never {},
+            never = report_alive(&outputs) => never,
         }
     }
 
     /// Deletes the caches that are no longer used, now and then.
-    pub async fn sweep(&self) -> Infallible {
+    pub async fn sweep(&self) -> ! {
         loop {
             if let Some(_turn) = self.turns.take_if_free() {
                 let caches = self.caches.clone();
@@ -82,7 +81,7 @@ impl Runner {
     }
 }
 
-async fn report_alive(outputs: &mpsc::Sender<Output>) -> Infallible {
+async fn report_alive(outputs: &mpsc::Sender<Output>) -> ! {
     loop {
         tokio::time::sleep(ALIVE_PERIOD).await;
         let _others_are_on_their_way = outputs.try_send(Output::Alive(true));

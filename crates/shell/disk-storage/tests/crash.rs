@@ -67,7 +67,7 @@ fn child_appends_until_killed() {
     };
     let (mut log, _) = EngineLog::open(config(Path::new(&dir))).unwrap();
     let mut out = std::io::stdout();
-    for round in 0u64.. {
+    for round in 0..u64::MAX {
         let last = append(&mut log, 1 + round % 16).unwrap();
         writeln!(out, "acknowledged {last}").unwrap();
         out.flush().unwrap();

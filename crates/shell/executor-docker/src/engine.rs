@@ -5,6 +5,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use bollard::errors::Error;
+use bollard::models::ImageInspect;
+use bollard::query_parameters::InspectImageOptions;
 use bollard::{BollardRequest, Docker};
 use engine_client::EngineAddress;
 use executor::ExecError;
@@ -72,8 +74,6 @@ struct Client {
 
 impl Client {
     /// Negotiates the API version with a new client, because a client can only lower its version.
-    /// bollard 0.21 does not send the version with its calls (its issue 736), but a later release
-    /// may.
     async fn connect(address: &EngineAddress) -> Result<Self, ConnectError> {
         let unreachable = |error: Error| ConnectError::Unreachable {
             address: address.to_string(),
@@ -155,6 +155,11 @@ impl Engine {
     /// The client for stops, which take as long as the container's grace period.
     pub(crate) fn docker_for_stop(&self) -> Docker {
         self.docker().with_timeout(STOP_TIMEOUT)
+    }
+
+    /// Inspects an image, for the engine's own platform.
+    pub(crate) async fn inspect_image(&self, name: &str) -> Result<ImageInspect, Error> {
+        self.docker().inspect_image(name, None::<InspectImageOptions>).await
     }
 
     /// Returns the last negotiated API version.

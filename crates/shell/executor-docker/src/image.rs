@@ -112,8 +112,7 @@ impl Images {
         let Some(native) = self.architecture.get() else {
             return false;
         };
-        let found =
-            engine.docker().inspect_image(image).await.ok().and_then(|image| image.architecture);
+        let found = engine.inspect_image(image).await.ok().and_then(|image| image.architecture);
 
         let is_native = |architecture: &str| {
             architecture == native
@@ -294,7 +293,7 @@ pub(crate) fn not_here(image: &str, error: &str) -> ExecError {
 }
 
 async fn is_present(engine: &Engine, image: &str) -> bool {
-    match engine.docker().inspect_image(image).await {
+    match engine.inspect_image(image).await {
         Ok(_) => true,
         Err(error) => {
             if !is_not_found(&error) {

@@ -164,7 +164,7 @@ fn record(images: &mut Vec<Image>, new: Image, is_by_tag: bool) {
 }
 
 async fn inspect(engine: &Engine, reference: &str) -> Result<Option<Image>, Error> {
-    let found = match engine.docker().inspect_image(reference).await {
+    let found = match engine.inspect_image(reference).await {
         Err(error) if is_not_found(&error) => return Ok(None),
         found => found?,
     };

@@ -511,7 +511,7 @@ impl Lifecycle {
         *entry.observed() = Observed { is_watched: true, baseline, ..Observed::default() };
         self.guard_if_copy(entry, run);
         match self.limiter.call(start).await {
-            Ok(()) => {
+            Ok(_started_now_or_before) => {
                 cleared.mark();
                 Ok(true)
             }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use bollard::query_parameters::{ListImagesOptions, RemoveImageOptions};
+use bollard::query_parameters::{ExportImageOptions, ListImagesOptions, RemoveImageOptions};
 use bytes::Bytes;
 use executor::{ByteSink, ExecError, ImageSource};
 use futures_util::future::try_join;
@@ -49,7 +49,7 @@ impl Loader {
 
     /// Loads the image with this [tag](image::engine_name), unless the engine has it.
     pub(crate) async fn load(&self, engine: &Engine, name: &str) -> Result<(), ExecError> {
-        if engine.docker().inspect_image(name).await.is_ok() {
+        if engine.inspect_image(name).await.is_ok() {
             return Ok(());
         }
 
@@ -117,7 +117,7 @@ async fn present_layers(engine: &Engine, wanted: &[Sha256]) -> usize {
     images.sort_by_key(|found| -found.created);
     let mut most = 0;
     for found in images.iter().take(COMPARED_MAX) {
-        let inspected = docker.inspect_image(&found.id).await.ok();
+        let inspected = engine.inspect_image(&found.id).await.ok();
         let layers = inspected.and_then(|inspected| inspected.root_fs?.layers);
         let pairs = layers.iter().flatten().zip(wanted);
         most = most.max(pairs.take_while(|(a, b)| **a == b.to_string()).count());
@@ -239,7 +239,7 @@ async fn export_if_large(
     // Use the client with the long timeout, because the classic image store responds only after it
     // has written all layers to a temporary file.
     let docker = engine.docker_for_stop();
-    let mut chunks = Box::pin(docker.export_image(name));
+    let mut chunks = Box::pin(docker.export_image(name, None::<ExportImageOptions>));
     let mut start = Some(Vec::new());
 
     while let Some(chunk) = chunks.next().await {

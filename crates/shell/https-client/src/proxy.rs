@@ -56,7 +56,7 @@ impl Proxy {
             return None;
         }
 
-        let matcher = Matcher::builder().https(url).no(exceptions).build();
+        let matcher = Matcher::builder().https(url).no(exceptions).build_lossy();
         Some(Self { matcher, is_direct: is_private })
     }
 

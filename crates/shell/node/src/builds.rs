@@ -1,6 +1,5 @@
 //! Takes the builds that the leader offers to this node, and gives them to [`build_runner`].
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -23,7 +22,7 @@ use crate::session::{Session, with_each_session};
 const QUEUE: usize = 8;
 
 /// Serves builds, whose caches are in `dir`. They outlive a session, so that they can clean up.
-pub(crate) async fn run(dir: PathBuf, node: NodeId, session: Session, dial: Dial) -> Infallible {
+pub(crate) async fn run(dir: PathBuf, node: NodeId, session: Session, dial: Dial) -> ! {
     let runner = Arc::new(Runner::new(dir, node));
     let (sink, mut offers) = mpsc::channel(QUEUE);
 

@@ -4,7 +4,6 @@
 //! to the configured advertise address. See `design/networks.md`.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -202,7 +201,7 @@ pub(crate) async fn report(
     plane: Arc<LazyPlane>,
     addr: Option<String>,
     session: watch::Receiver<Option<Channel>>,
-) -> Infallible {
+) -> ! {
     with_each_session(session, |channel| send_reports(channel, &plane, addr.as_deref())).await
 }
 

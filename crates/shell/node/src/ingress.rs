@@ -21,7 +21,6 @@ mod traffic;
 mod unreached;
 mod visitors;
 
-use std::convert::Infallible;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -83,7 +82,7 @@ pub(crate) async fn run(
     plane: Arc<LazyPlane>,
     session: Session,
     description_changed: Arc<Notify>,
-) -> Infallible {
+) -> ! {
     let (config_tx, config) = watch::channel(IngressState::Unknown);
     let (report_tx, report) = watch::channel(None);
     let (assignments_tx, assignments) = watch::channel(floating::Assignments::default());
@@ -169,7 +168,7 @@ async fn supervise(
     mut config: watch::Receiver<IngressState>,
     report: &watch::Sender<Option<ProxyReport>>,
     description_changed: &Notify,
-) -> Infallible {
+) -> ! {
     let set_unreached = |nodes| {
         if tasks.unreached.replace(nodes) {
             description_changed.notify_one();

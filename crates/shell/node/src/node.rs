@@ -9,7 +9,6 @@
 //!
 //! The node then runs for as long as its supervisor does. See `design/architecture.md`.
 
-use std::convert::Infallible;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
@@ -444,7 +443,7 @@ fn serve_metrics(
     listener: Option<tokio::net::TcpListener>,
     supervisor: &Supervisor,
     traffic: Arc<ingress::Traffic>,
-) -> impl Future<Output = Infallible> + use<> {
+) -> impl Future<Output = !> + use<> {
     let identity = supervisor.credentials.identity();
     let subject = metrics::Subject { cluster: identity.cluster_id, node: identity.node_id };
     metrics::serve(
@@ -765,7 +764,7 @@ impl Node {
 /// are released when this returns.
 async fn with_background<T>(
     work: impl Future<Output = T>,
-    server: impl Future<Output = Infallible> + Send + 'static,
+    server: impl Future<Output = !> + Send + 'static,
 ) -> T {
     let server = AbortOnDropHandle::new(tokio::spawn(server));
     let ended = work.await;

@@ -3,7 +3,6 @@
 //! An order names the boot that it ends, so a node that comes back and still finds the order does
 //! not reboot again. See `design/reboots.md`.
 
-use std::convert::Infallible;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -64,7 +63,7 @@ enum Attempt {
 }
 
 /// Reports to the leader and follows its orders, until the future is dropped.
-pub(crate) async fn run(options: RebootOptions, session: Session) -> Infallible {
+pub(crate) async fn run(options: RebootOptions, session: Session) -> ! {
     let attempt = Mutex::default();
     with_each_session(session, |channel| follow_orders(channel, &options, &attempt)).await
 }

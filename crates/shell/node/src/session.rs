@@ -1,6 +1,5 @@
 //! Runs calls to the managers over the connection of the agent's current session.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use rpc::compat;
@@ -21,7 +20,7 @@ pub(crate) type Session = watch::Receiver<Option<Channel>>;
 pub(crate) async fn with_each_session<F: Future<Output = Result<(), Status>>>(
     mut session: Session,
     work: impl Fn(Channel) -> F,
-) -> Infallible {
+) -> ! {
     loop {
         let channel = session.borrow_and_update().clone();
         let attempt = async {

@@ -20,6 +20,7 @@ use std::time::Duration;
 use crate::clock;
 
 /// The one crypto provider of the process.
+#[expect(deprecated, reason = "ring is our one cryptography library")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider())).clone()

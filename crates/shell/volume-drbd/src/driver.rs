@@ -1,7 +1,6 @@
 //! Runs a follower for each replication group, and assembles the node's report.
 
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,10 +73,10 @@ struct Driver {
 }
 
 /// Follows the orders for this node until the future is dropped. That leaves DRBD running.
-pub async fn run(config: Config) -> Infallible {
+pub async fn run(config: Config) -> ! {
     // Such a node has no inventory, so the leader would refuse each of its reports.
     if config.executor.volumes().is_none() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
 
     let cluster = config.cluster;
@@ -119,7 +118,7 @@ pub async fn run(config: Config) -> Infallible {
 }
 
 impl Driver {
-    async fn run(mut self) -> Infallible {
+    async fn run(mut self) -> ! {
         let mut copies = self.copies.subscribe();
         let mut delays = FIRST_CHECKS;
         let mut next_check = Instant::now();

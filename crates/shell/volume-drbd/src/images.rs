@@ -5,7 +5,6 @@
 //! problem while the primary still runs.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use backoff::Backoff;
@@ -33,7 +32,7 @@ pub(crate) async fn keep<'a>(
     mut wanted: watch::Receiver<Vec<StandbyImage>>,
     errors: watch::Sender<ImageErrors>,
     fetch: impl Fn(ContainerSpec) -> BoxFuture<'a, Result<()>>,
-) -> Infallible {
+) -> ! {
     let mut retry = RETRY;
     loop {
         let images = wanted.borrow_and_update().clone();

@@ -36,7 +36,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) async fn run(self, mut channels: watch::Receiver<Option<Channel>>) -> Infallible {
+    pub(crate) async fn run(self, mut channels: watch::Receiver<Option<Channel>>) -> ! {
         loop {
             let channel = channels.borrow_and_update().clone();
             let exchange = async {
@@ -48,7 +48,7 @@ impl Session {
             };
             tokio::select! {
                 Ok(()) = channels.changed() => self.drop_orders(),
-                never = Box::pin(exchange) => match never {},
+                never = Box::pin(exchange) => never,
             }
         }
     }

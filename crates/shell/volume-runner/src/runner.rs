@@ -1,7 +1,6 @@
 //! Watches the operations that are assigned to this node, and runs a job for each.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,9 +97,9 @@ pub async fn run(config: Config, stop: CancellationToken) {
     let node = runner.node.clone();
     tokio::select! {
         () = stop.cancelled() => {}
-        never = Box::pin(runner.watch_sessions()) => match never {},
-        never = Box::pin(store::maintain(&node)) => match never {},
-        never = Box::pin(spares::maintain(&node, &config.group_mounts)) => match never {},
+        never = Box::pin(runner.watch_sessions()) => never,
+        never = Box::pin(store::maintain(&node)) => never,
+        never = Box::pin(spares::maintain(&node, &config.group_mounts)) => never,
     }
 
     runner.tasks.close();
@@ -108,17 +107,17 @@ pub async fn run(config: Config, stop: CancellationToken) {
 }
 
 impl Runner {
-    async fn watch_sessions(&mut self) -> Infallible {
+    async fn watch_sessions(&mut self) -> ! {
         self.resume_containers().await;
         let mut session = self.node.session.clone();
         loop {
             let channel = session.borrow_and_update().clone();
             let is_ended = tokio::select! {
                 changed = session.changed() => changed.is_err(),
-                never = self.listen(channel) => match never {},
+                never = self.listen(channel) => never,
             };
             if is_ended {
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
         }
     }
@@ -135,7 +134,7 @@ impl Runner {
         }
     }
 
-    async fn listen(&mut self, channel: Option<Channel>) -> Infallible {
+    async fn listen(&mut self, channel: Option<Channel>) -> ! {
         while let Some(channel) = channel.clone() {
             match self.read_orders(channel).await {
                 // The leader runs an older version. A leader change starts a new session.

@@ -72,7 +72,7 @@ impl<'a> Lease<'a> {
         let result = match self.acquire().await {
             Ok(()) => tokio::select! {
                 result = deploy => result,
-                never = self.renew() => match never {},
+                never = self.renew() => never,
             },
             Err(error) => Err(error),
         };
@@ -100,7 +100,7 @@ impl<'a> Lease<'a> {
     }
 
     /// Renews the lease until the future is dropped.
-    async fn renew(&self) -> std::convert::Infallible {
+    async fn renew(&self) -> ! {
         let mut wait = Wait::begin().every(LEASE_TIME / 10);
         loop {
             wait.pause().await;

@@ -5,7 +5,6 @@
 //! soon as a report shows a sign of one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all};
@@ -101,7 +100,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Keeps the rows and the screen up to date until it is dropped.
-    pub(super) async fn run(&mut self, screen: &Screen) -> Infallible {
+    pub(super) async fn run(&mut self, screen: &Screen) -> ! {
         let (sender, mut reports) = mpsc::channel::<ProgressReport>(REPORT_QUEUE_LENGTH);
         let mut watchers = JoinSet::new();
         let mut watched_ids = BTreeSet::new();

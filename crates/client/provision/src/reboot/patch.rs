@@ -3,7 +3,6 @@
 //! An upgrade of the engine stops all containers, so it needs the same care as a reboot. Machines
 //! are queued one by one, so that an interrupted command takes no further machine out of service.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use manager_client::client::call;
@@ -123,13 +122,13 @@ impl Target {
         // The upgrade itself may restart the daemon, and so lock the manager that we report to.
         tokio::select! {
             done = Box::pin(take_turn(machine, &mut follower)) => done,
-            never = Box::pin(self.unlock_when_back()) => match never {},
+            never = Box::pin(self.unlock_when_back()) => never,
         }
     }
 
-    async fn unlock_when_back(&self) -> Infallible {
+    async fn unlock_when_back(&self) -> ! {
         if self.unlock_key.is_empty() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
         let mut wait = Wait::begin().every(UNLOCK_PERIOD);
         loop {
@@ -160,7 +159,7 @@ async fn take_turn(machine: Machine, follower: &mut Follower<'_>) -> Result<()> 
     let upgrade = Box::pin(machine.session.run("upgrade the packages", &["patch"]));
     let upgraded = tokio::select! {
         upgraded = upgrade => upgraded,
-        never = Box::pin(keep_turn(follower)) => match never {},
+        never = Box::pin(keep_turn(follower)) => never,
     };
     drop(machine);
 
@@ -174,7 +173,7 @@ async fn take_turn(machine: Machine, follower: &mut Follower<'_>) -> Result<()> 
     follower.until_done().await
 }
 
-async fn keep_turn(follower: &mut Follower<'_>) -> Infallible {
+async fn keep_turn(follower: &mut Follower<'_>) -> ! {
     let mut wait = Wait::begin().every(RENEWAL_PERIOD);
     loop {
         // An upgrade must not be abandoned halfway. A lost turn is reported when it has ended.

@@ -37,11 +37,10 @@ pub(crate) fn ids<T>(
     column: &[u8],
     read: fn(&[u8]) -> Option<T>,
 ) -> Result<Vec<T>> {
-    if !column.len().is_multiple_of(ID_BYTES) {
+    let (ids, []) = column.as_chunks::<ID_BYTES>() else {
         return Err(RecordError::Id(field));
-    }
-    let read = |bytes| read(bytes).ok_or(RecordError::Id(field));
-    column.chunks_exact(ID_BYTES).map(read).collect()
+    };
+    ids.iter().map(|bytes| read(bytes).ok_or(RecordError::Id(field))).collect()
 }
 
 /// Concatenates IDs into a column.

@@ -1,7 +1,6 @@
 //! Sends heartbeats while the executor is slow to respond at startup. Otherwise a node that
 //! restarts on a busy machine would be marked as down, and its running tasks replaced.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use rpc::api::dispatcher_client::DispatcherClient;
@@ -20,7 +19,7 @@ use crate::peers::Peer;
 /// Sends heartbeats without a session, as the keep-alive process does, until the future is dropped.
 /// The leader refuses these heartbeats for a node that is marked as down, so they cannot hide a
 /// failed executor.
-pub(super) async fn keep_alive(connect: Arc<dyn Connect>, peers: Vec<Peer>) -> Infallible {
+pub(super) async fn keep_alive(connect: Arc<dyn Connect>, peers: Vec<Peer>) -> ! {
     loop {
         // A normal startup finishes before the first call.
         sleep(HEARTBEAT_PERIOD_MIN).await;

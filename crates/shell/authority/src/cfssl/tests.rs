@@ -19,6 +19,7 @@ fn root() -> RootCa {
     RootCa::generate(NOW, Serial::new([1; 16])).unwrap()
 }
 
+#[expect(deprecated, reason = "ring is our one cryptography library")]
 fn acceptor(root: &RootCa) -> TlsAcceptor {
     let signer = rcgen::KeyPair::from_pem(root.key_pem().expose()).unwrap();
     let issuer = rcgen::Issuer::from_ca_cert_der(&root.bundle().certificates()[0], signer).unwrap();

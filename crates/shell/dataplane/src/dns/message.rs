@@ -123,15 +123,15 @@ pub(crate) fn servfail(query: &[u8]) -> Vec<u8> {
 
 /// Starts a response. It uses EDNS if the query does (RFC 6891, 6.1.1).
 fn empty_reply(query: Packet<'_>) -> Packet<'_> {
-    let opt =
-        query.opt().map(|_| OPT { opt_codes: Vec::new(), udp_packet_size: EDNS_BYTES, version: 0 });
-    let wants_recursion = query.has_flags(PacketFlag::RECURSION_DESIRED);
+    let opt = query.opt().map(|_| OPT {
+        opt_codes: Vec::new(),
+        udp_packet_size: EDNS_BYTES,
+        version: 0,
+        flags: 0,
+    });
 
     let mut packet = query.into_reply();
     *packet.opt_mut() = opt;
-    if wants_recursion {
-        packet.set_flags(PacketFlag::RECURSION_DESIRED);
-    }
     packet
 }
 
@@ -408,8 +408,12 @@ mod tests {
         for (announced, limit) in [(0, 512), (100, 512), (1_232, 1_232)] {
             let plain = ask(0, "tasks.web", TYPE::A);
             let mut query = Packet::parse(&plain).unwrap();
-            *query.opt_mut() =
-                Some(OPT { opt_codes: Vec::new(), udp_packet_size: announced, version: 0 });
+            *query.opt_mut() = Some(OPT {
+                opt_codes: Vec::new(),
+                udp_packet_size: announced,
+                version: 0,
+                flags: 0,
+            });
             let query = query.build_bytes_vec().unwrap();
             let result = verdict(
                 &query,

@@ -127,7 +127,7 @@ impl Images {
 }
 
 /// Sends one platform of an image. Without the parameter, the containerd image store fails if it
-/// lacks the node's own platform. Engines before Docker 28 ignore it, and bollard cannot send it.
+/// lacks the node's own platform. Engines before Docker 28 ignore it.
 async fn save_platform(
     engine: &Engine,
     name: &str,
@@ -166,7 +166,7 @@ fn by_digest(image: &str) -> String {
 }
 
 async fn platform_of(engine: &Engine, image: &str) -> Option<Platform> {
-    let found = engine.docker().inspect_image(image).await.ok()?;
+    let found = engine.inspect_image(image).await.ok()?;
     Some(Platform { architecture: found.architecture?, os: found.os? }.of_images())
 }
 

@@ -32,7 +32,7 @@ pub(crate) async fn fall_back(
 /// tag, so it may name a release that the node has long replaced. Returns `None` without the tag.
 async fn is_newest_copy(engine: &Engine, tag: &str) -> Option<bool> {
     let docker = engine.docker();
-    let id = docker.inspect_image(tag).await.ok()?.id?;
+    let id = engine.inspect_image(tag).await.ok()?.id?;
 
     let repository =
         without_tag(tag).trim_start_matches("docker.io/").trim_start_matches("library/");

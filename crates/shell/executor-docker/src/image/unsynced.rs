@@ -211,7 +211,7 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
 }
 
 async fn image_id(engine: &Engine, reference: &str) -> Result<Option<String>, Error> {
-    match engine.docker().inspect_image(reference).await {
+    match engine.inspect_image(reference).await {
         Err(error) if is_not_found(&error) => Ok(None),
         found => Ok(found?.id),
     }

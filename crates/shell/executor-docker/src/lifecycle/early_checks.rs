@@ -19,7 +19,7 @@ const EARLY_INTERVAL: Duration = Duration::from_millis(500);
 /// interval for the start period, and keep their timing.
 pub(super) async fn add(engine: &Engine, body: &mut ContainerCreateBody) {
     let image = body.image.as_deref().unwrap_or_default();
-    let Ok(found) = engine.docker().inspect_image(image).await else {
+    let Ok(found) = engine.inspect_image(image).await else {
         return;
     };
 

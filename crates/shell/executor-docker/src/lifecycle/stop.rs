@@ -46,7 +46,7 @@ impl Lifecycle {
                 signal: None,
             });
             let stop = docker.stop_container(&id, options);
-            self.ignore_harmless("cannot stop the container", stop.await)?;
+            self.ignore_harmless("cannot stop the container", stop.await.map(drop))?;
         }
         self.wait_until_stopped(task).await
     }

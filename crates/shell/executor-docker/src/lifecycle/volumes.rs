@@ -32,7 +32,7 @@ impl Lifecycle {
             return Ok(ImageVolumes::None);
         }
         let name = body.image.as_deref().unwrap_or_default();
-        let found = match self.engine.docker().inspect_image(name).await {
+        let found = match self.engine.inspect_image(name).await {
             Ok(found) => found,
             Err(e) if is_not_found(&e) => return Ok(ImageVolumes::Unknown(root_cause(&e))),
             Err(e) => return Err(self.engine.query_error("cannot inspect the image", &e)),

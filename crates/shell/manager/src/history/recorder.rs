@@ -81,7 +81,7 @@ impl History {
     /// Runs until the future is dropped.
     pub(crate) async fn record(self) {
         let mut recorder = Recorder::default();
-        for pass in 0_usize.. {
+        for pass in 0..usize::MAX {
             sleep(PERIOD).await;
             if !self.is_keeper() {
                 recorder = Recorder::default();

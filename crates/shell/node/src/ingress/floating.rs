@@ -8,7 +8,6 @@ mod drain;
 mod machine;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -64,7 +63,7 @@ pub(super) async fn run(
     listen: IpAddr,
     mut assignments: watch::Receiver<Assignments>,
     reports: &watch::Sender<Option<Vec<AddressReport>>>,
-) -> Infallible {
+) -> ! {
     let machine = Arc::new(Mutex::new(Machine::new(owner_mark(dir), listen)));
     let mut checks = Checks::default();
     let mut drains = Drains::new(dir);

@@ -5,7 +5,6 @@
 //! Prometheus reads, and the unsent statistics, which [`Traffic::report`] moves to the leader.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -227,7 +226,7 @@ impl Traffic {
         dir: &Path,
         mut config: watch::Receiver<IngressState>,
         observe: impl Fn(&[ProxyMetrics]),
-    ) -> Infallible {
+    ) -> ! {
         loop {
             let table = match &*config.borrow_and_update() {
                 IngressState::Table(table) => Some(table.clone()),

@@ -70,9 +70,9 @@ pub(crate) async fn serve(
     store_watch: StoreWatch,
     running_manager: ManagerWatch,
     traffic: Arc<Traffic>,
-) -> Infallible {
+) -> ! {
     let Some(listener) = listener else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     };
 
     let mut readers = VecDeque::<JoinHandle<()>>::new();

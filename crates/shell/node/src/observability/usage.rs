@@ -4,7 +4,6 @@
 mod kernel;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,11 +28,11 @@ pub(crate) async fn run(
     config: Arc<NodeConfig>,
     processes: Processes,
     session: watch::Receiver<Option<Channel>>,
-) -> Infallible {
+) -> ! {
     let executor = &config.executor;
     // The processes of a remote engine or a simulation are not on this machine.
     if !executor.is_local() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
 
     let mut sampler = Sampler { are_containers: executor.name() == "docker", ..Sampler::default() };

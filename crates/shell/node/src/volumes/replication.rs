@@ -3,8 +3,6 @@
 //! A *replication group* replicates volumes between nodes with DRBD. The `drbd` crate does the
 //! work, and this module supplies it with the node's settings.
 
-use std::convert::Infallible;
-
 use agent::Agent;
 use types::{ClusterId, NodeId};
 use wire::swarm::v1::ReplicationFacts;
@@ -17,7 +15,7 @@ pub(crate) fn run(
     cluster: ClusterId,
     node: NodeId,
     agent: &Agent,
-) -> impl Future<Output = Infallible> + Send + use<> {
+) -> impl Future<Output = !> + Send + use<> {
     Box::pin(volume_drbd::run(volume_drbd::Config {
         cluster,
         node,

@@ -5,7 +5,6 @@
 //! by itself when their disk fills up, even without a leader, and reports that afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -235,7 +234,7 @@ impl Store {
 }
 
 /// Deletes snapshots when that is due, and tells the leader of those that it still counts on.
-pub(crate) async fn maintain(node: &Node) -> Infallible {
+pub(crate) async fn maintain(node: &Node) -> ! {
     let store = &node.snapshots;
     let mut orders = store.orders();
     let mut evicted = BTreeSet::new();

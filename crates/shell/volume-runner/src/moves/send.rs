@@ -89,7 +89,7 @@ impl Progress {
         }
     }
 
-    async fn report(&self, job: &Job) -> Infallible {
+    async fn report(&self, job: &Job) -> ! {
         loop {
             sleep(PROGRESS_PERIOD).await;
             job.report(Phase::Running, &self.outcome()).await;
@@ -115,7 +115,7 @@ impl Sender<'_> {
         self.wait_for_phase(Phase::Running).await?;
         tokio::select! {
             copied = Box::pin(self.copy_live(&mut volumes)) => copied?,
-            never = Box::pin(progress.report(job)) => match never {},
+            never = Box::pin(progress.report(job)) => never,
         }
 
         // Let the leader stop the tasks, and copy what has changed since.

@@ -10,7 +10,6 @@
 //! Parked data has its own record, so whichever node is the primary finds it and *saves* it. The
 //! leader keeps the group until the spare has a size. See `design/undelete.md`.
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -132,7 +131,7 @@ async fn delete(parked: &Path) -> Result<()> {
 }
 
 /// Saves all data that is parked in the groups which this node has mounted.
-pub(super) async fn save_all(node: &Node, mounts: &GroupMounts) -> Infallible {
+pub(super) async fn save_all(node: &Node, mounts: &GroupMounts) -> ! {
     let mut changes = node.spares.changes();
     loop {
         for (spare, parked) in find_all(mounts).await {

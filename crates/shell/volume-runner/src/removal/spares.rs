@@ -4,7 +4,6 @@
 //! almost full. One that the leader does not name is reported, and never deleted for that reason.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -80,7 +79,7 @@ impl Spares {
 }
 
 /// Keeps the spares of a node.
-pub(crate) async fn maintain(node: &Node, mounts: &GroupMounts) -> Infallible {
+pub(crate) async fn maintain(node: &Node, mounts: &GroupMounts) -> ! {
     tokio::select! {
         never = Box::pin(keep(node)) => never,
         never = Box::pin(measure(node)) => never,
@@ -93,7 +92,7 @@ pub(super) async fn await_change(changes: &mut watch::Receiver<Orders>) {
     let _due_anyway = timeout(IDLE_PERIOD, changes.changed()).await;
 }
 
-async fn keep(node: &Node) -> Infallible {
+async fn keep(node: &Node) -> ! {
     let mut changes = node.spares.orders.subscribe();
     let mut evicted = BTreeSet::new();
 
@@ -230,7 +229,7 @@ async fn report(node: &Node, reports: Vec<ReportSpareRequest>) {
 }
 
 /// Reports the sizes of new spares. That reads every directory, so no removal waits for it.
-async fn measure(node: &Node) -> Infallible {
+async fn measure(node: &Node) -> ! {
     let mut changes = node.spares.orders.subscribe();
     loop {
         let orders = changes.borrow_and_update().clone().unwrap_or_default();
