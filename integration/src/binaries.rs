@@ -89,16 +89,17 @@ impl Binaries {
     }
 }
 
-/// Builds with the profile of the running test, taken from its path `target/PROFILE/deps/TEST`.
+/// Builds with the profile of the running test.
 fn build() -> anyhow::Result<PathBuf> {
     let test = std::env::current_exe().context("find the test's own file")?;
-    let profile_dir = test.ancestors().nth(2).context("find the profile's directory")?;
+    let profile_dir = test_skip::profile_dir(&test).with_context(|| {
+        let test = test.display();
+        format!(
+            "{test} is not in a target directory of cargo: name the programs' \
+             directory in {BIN_DIR}"
+        )
+    })?;
     let target_dir = profile_dir.parent().context("find the target directory")?;
-    ensure!(
-        target_dir.join("CACHEDIR.TAG").is_file(),
-        "{} is not in a target directory of cargo: name the programs' directory in {BIN_DIR}",
-        test.display()
-    );
     let profile = match profile_dir.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => "dev",
         Some(name) => name,

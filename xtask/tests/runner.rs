@@ -11,9 +11,9 @@ fn runner(dir: &Path, args: &[&str]) -> Output {
 /// Runs each script as a test program, and returns whether the whole run has passed.
 fn passes(scripts: &[&str]) -> bool {
     let dir = tempfile::tempdir().expect("create a directory");
-    std::fs::create_dir(dir.path().join("deps")).expect("create a directory");
+    std::fs::create_dir(dir.path().join("out")).expect("create a directory");
     for (index, script) in scripts.iter().enumerate() {
-        let program = format!("./deps/test-{index}");
+        let program = format!("./out/test-{index}");
         std::os::unix::fs::symlink("/bin/sh", dir.path().join(&program)).expect("link the shell");
         assert!(runner(dir.path(), &[&program, "-c", script]).status.success());
     }
@@ -30,4 +30,12 @@ fn a_late_failure_a_crash_and_an_empty_run_fail() {
     assert!(!passes(&["sleep 0.3; exit 101", "true"]));
     assert!(!passes(&["true", "kill -9 $$"]));
     assert!(!passes(&[]));
+}
+
+#[test]
+fn a_program_that_cargo_has_built_is_recognized() {
+    let dir = tempfile::tempdir().unwrap();
+    let own = std::env::current_exe().unwrap();
+    assert!(runner(dir.path(), &[own.to_str().unwrap(), "--list"]).stdout.is_empty());
+    assert!(runner(dir.path(), &["--wait"]).status.success());
 }

@@ -6,7 +6,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Reports that the running test is skipped. The caller then returns.
 ///
@@ -50,10 +50,17 @@ pub fn take_skipped() -> String {
 }
 
 /// Returns the path of the file that lists the skipped tests. All test programs of one `cargo test`
-/// run get the same path, because they share their directory and their parent process.
+/// run get the same path, because they share their profile and their parent process.
 fn list_path() -> io::Result<PathBuf> {
     let name = format!("skipped-{}.txt", std::os::unix::process::parent_id());
-    Ok(std::env::current_exe()?.with_file_name(name))
+    let test = std::env::current_exe()?;
+    Ok(profile_dir(&test).map_or_else(|| test.with_file_name(&name), |dir| dir.join(&name)))
+}
+
+/// Returns the directory of the profile with which a test was built, such as `target/debug`.
+pub fn profile_dir(test: &Path) -> Option<&Path> {
+    // Cargo does not promise where a test is below that directory.
+    test.ancestors().find(|dir| dir.with_file_name("CACHEDIR.TAG").is_file())
 }
 
 #[cfg(test)]
@@ -77,5 +84,10 @@ mod tests {
         assert!(plain.status.success(), "{plain:?}");
         assert_eq!(String::from_utf8_lossy(&plain.stderr), expected);
         assert!(!child.env("CI", "true").output().unwrap().status.success());
+    }
+
+    #[test]
+    fn the_list_is_in_the_directory_that_all_test_programs_share() {
+        assert!(list_path().unwrap().with_file_name("build").is_dir());
     }
 }
