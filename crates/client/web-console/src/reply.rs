@@ -44,7 +44,7 @@ pub(crate) fn with_body(kind: &'static str, body: UnsyncBoxBody<Bytes, Infallibl
 /// Allows inline styles, which xterm.js needs. Inline scripts stay forbidden.
 pub(crate) fn with_inline_styles(mut reply: Reply) -> Reply {
     let policy = POLICY.replace("style-src 'self'", "style-src 'self' 'unsafe-inline'");
-    if let Ok(policy) = HeaderValue::from_str(&policy) {
+    if let Ok(policy) = HeaderValue::from_bytes(policy.as_bytes()) {
         let headers = reply.headers_mut();
         headers.insert(header::CONTENT_SECURITY_POLICY, policy);
     }
@@ -70,13 +70,13 @@ pub(crate) fn page(status: StatusCode, page: &Page) -> Reply {
 
 pub(crate) fn redirect(to: &str) -> Reply {
     let mut reply = text(StatusCode::SEE_OTHER, "");
-    let to = HeaderValue::from_str(to).unwrap_or(HeaderValue::from_static("/"));
+    let to = HeaderValue::from_bytes(to.as_bytes()).unwrap_or(HeaderValue::from_static("/"));
     reply.headers_mut().insert(header::LOCATION, to);
     reply
 }
 
 pub(crate) fn with_cookie(mut reply: Reply, cookie: &str) -> Reply {
-    if let Ok(cookie) = HeaderValue::from_str(cookie) {
+    if let Ok(cookie) = HeaderValue::from_bytes(cookie.as_bytes()) {
         reply.headers_mut().insert(header::SET_COOKIE, cookie);
     }
     reply

@@ -29,7 +29,7 @@ pub(crate) async fn ping(cx: &Context) -> Response {
         ("swarm", Some(node_state(&cx.phase))),
         ("cache-control", Some("no-cache, no-store, must-revalidate")),
     ] {
-        if let Some(Ok(value)) = value.map(HeaderValue::from_str) {
+        if let Some(Ok(value)) = value.map(str::as_bytes).map(HeaderValue::from_bytes) {
             response.headers_mut().insert(name, value);
         }
     }

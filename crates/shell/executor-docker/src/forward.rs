@@ -79,7 +79,7 @@ pub(crate) async fn run(
         .method(request.method.as_str())
         .uri(format!("/v{major}.{minor}/{path}?{query}"));
     for (name, value) in &request.headers {
-        builder = builder.header(name, value);
+        builder = builder.header(name, value.as_bytes());
     }
     let head =
         builder.body(()).map_err(|error| ExecError::rejected(format!("no request: {error}")))?;

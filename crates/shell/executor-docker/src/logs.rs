@@ -1,5 +1,7 @@
 //! Reads container logs from the engine's log driver.
 
+use std::io::ErrorKind;
+
 use bollard::container::LogOutput;
 use bollard::errors::Error;
 use bollard::query_parameters::{LogsOptions, LogsOptionsBuilder};
@@ -11,10 +13,6 @@ use types::Timestamp;
 use crate::engine::Engine;
 use crate::repeated_lines::{API_WITHOUT_REPEATS, RecentLines};
 use crate::time;
-
-/// The prefix of a frame that holds an engine error. The length follows.
-const ERROR_FRAME: [u8; 4] = [3, 0, 0, 0];
-const FRAME_HEAD_BYTES: usize = 8;
 
 /// The maximum line length of terminal output, the same as for other output.
 const LINE_BYTES_MAX: usize = 16 * 1024;
@@ -71,15 +69,9 @@ async fn copy(
 ) -> Result<(), Error> {
     let mut terminal = BytesMut::new();
     while let Some(item) = source.next().await {
-        let (output, data) = match item? {
+        let (output, data) = match item.map_err(recognize_error_frame)? {
             LogOutput::StdErr { message } => (Output::Stderr, message),
             LogOutput::StdOut { message } => (Output::Stdout, message),
-            // bollard does not know the frame in which the engine reports its own errors.
-            LogOutput::Console { message } if message.starts_with(&ERROR_FRAME) => {
-                let text = message.get(FRAME_HEAD_BYTES..).unwrap_or_default();
-                let error = String::from_utf8_lossy(text).trim().to_owned();
-                return Err(Error::DockerStreamError { error });
-            }
             LogOutput::Console { message } => {
                 // A terminal's output comes in pieces of any size.
                 terminal.extend_from_slice(&message);
@@ -97,6 +89,18 @@ async fn copy(
         sink.send(chunk(Output::Stdout, terminal.freeze())).await;
     }
     Ok(())
+}
+
+/// bollard rejects the frame in which the engine reports its own errors. Reading the log again
+/// would end at the same place, so this must not look like a lost connection.
+fn recognize_error_frame(error: Error) -> Error {
+    match error {
+        Error::IOError { err } if err.kind() == ErrorKind::InvalidData => {
+            let error = "the Docker Engine cannot read the log, which may be damaged".to_owned();
+            Error::DockerStreamError { error }
+        }
+        other => other,
+    }
 }
 
 /// Forwards the chunks that the reader has asked for.
@@ -141,6 +145,10 @@ fn chunk(output: Output, line: Bytes) -> LogChunk {
 
 #[cfg(test)]
 mod tests {
+    use bollard::Docker;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::UnixListener;
+
     use super::*;
 
     fn console(text: &'static str) -> Result<LogOutput, Error> {
@@ -164,6 +172,30 @@ mod tests {
             lines.push((chunk.timestamp.secs() % 60, chunk.data));
         }
         assert_eq!(lines, [(0, Bytes::from("hello\n")), (1, Bytes::from("world"))]);
+    }
+
+    #[tokio::test]
+    async fn an_error_frame_of_the_engine_is_not_taken_for_a_lost_connection() {
+        const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\
+            Content-Type: application/vnd.docker.multiplexed-stream\r\n\r\n\
+            \x03\0\0\0\0\0\0\x04torn";
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("engine.sock").display().to_string();
+        let listener = UnixListener::bind(&socket).unwrap();
+        let serve = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert_ne!(stream.read(&mut [0; 4096]).await.unwrap(), 0);
+            stream.write_all(RESPONSE).await.unwrap();
+            stream
+        };
+
+        let docker = Docker::connect_with_unix(&socket, 60, bollard::API_DEFAULT_VERSION).unwrap();
+        let source = Box::pin(docker.logs("task", None::<LogsOptions>));
+        let (sender, _stream) = LogStream::channel();
+        let sink = Sink { sender: &sender, since: Timestamp::ZERO, recent: None };
+        let (result, _connection) = tokio::join!(copy(source, sink), serve);
+
+        assert!(matches!(result, Err(Error::DockerStreamError { .. })), "{result:?}");
     }
 
     #[test]

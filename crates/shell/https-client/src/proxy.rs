@@ -43,7 +43,7 @@ impl Proxy {
         let url = either(["HTTPS_PROXY", "https_proxy"])?;
         let exceptions = either(["NO_PROXY", "no_proxy"]).unwrap_or_default();
 
-        // The matcher applies the wildcard only to names.
+        // No proxy is used then, so its URL needs no check.
         if exceptions.trim() == "*" {
             return None;
         }

@@ -90,7 +90,7 @@ pub(crate) fn upgrade_protocols(headers: &HeaderMap) -> Option<HeaderValue> {
         !name.starts_with("h2") && !["", "http", "tls"].contains(&name.as_str())
     };
     let allowed: Vec<_> = tokens(headers, UPGRADE).filter(is_allowed).collect();
-    let value = HeaderValue::from_str(&allowed.join(", ")).ok();
+    let value = header_value(&allowed.join(", "));
     value.filter(|value| !value.is_empty())
 }
 
@@ -178,9 +178,14 @@ pub(crate) fn normalize(head: &mut Parts) -> Result<String, &'static str> {
     Ok(authority.host().trim_end_matches('.').to_ascii_lowercase())
 }
 
+/// Converts text to a header value. The conversions of `http` reject text outside ASCII.
+pub(crate) fn header_value(text: &str) -> Option<HeaderValue> {
+    HeaderValue::from_bytes(text.as_bytes()).ok()
+}
+
 /// Sets a header, unless `text` is an invalid header value.
 pub(crate) fn set(headers: &mut HeaderMap, name: impl IntoHeaderName, text: &str) {
-    if let Ok(value) = HeaderValue::from_str(text) {
+    if let Some(value) = header_value(text) {
         headers.insert(name, value);
     }
 }

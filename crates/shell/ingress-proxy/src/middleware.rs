@@ -30,6 +30,7 @@ use self::rate_limit::RateLimit;
 use crate::body::{self, Body, plain};
 use crate::forward::Visitor;
 use crate::headers;
+use crate::headers::header_value;
 use crate::state::Proxy;
 
 /// The middleware of a route. It outlives tables, and with it its counters and caches.
@@ -108,7 +109,7 @@ pub(crate) fn unknown_key() -> Response<Body> {
 
 /// Converts a configured header. An empty value becomes `None`, which removes the header.
 fn header(Header { name, value }: Header) -> Option<(HeaderName, Option<HeaderValue>)> {
-    let value = HeaderValue::try_from(value).ok()?;
+    let value = header_value(&value)?;
     Some((name.try_into().ok()?, Some(value).filter(|v| !v.is_empty())))
 }
 
@@ -283,7 +284,7 @@ fn maintenance_notice(settings: &Maintenance, passage: &mut Passage<'_>) -> Opti
 fn add_cors_headers(cors: &Cors, origin: Option<&HeaderValue>, headers: &mut HeaderMap) {
     let origin = origin.and_then(|origin| origin.to_str().ok());
     let allowed = cors.allow(origin.unwrap_or_default());
-    if let Some(value) = allowed.and_then(|origin| origin.try_into().ok()) {
+    if let Some(value) = allowed.and_then(header_value) {
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, value);
     }
     for (name, value) in &cors.headers {
@@ -317,7 +318,7 @@ fn redirect(settings: &Redirect, passage: &Passage<'_>, head: &Parts) -> Option<
 
     let status = StatusCode::from_u16(settings.status(head.method.as_str()));
     let mut response = plain(status.unwrap_or(StatusCode::FOUND), "");
-    let value = HeaderValue::try_from(location).ok();
+    let value = header_value(&location);
     set_or_remove(response.headers_mut(), &LOCATION, value.as_ref());
     Some(response)
 }

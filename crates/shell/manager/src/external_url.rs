@@ -158,7 +158,7 @@ impl Url {
         body: String,
     ) -> Result<https_client::Response, https_client::Error> {
         if let Some(token) = token {
-            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+            request = request.header(AUTHORIZATION, format!("Bearer {token}").into_bytes());
         }
         let request = request
             .header(USER_AGENT, concat!("swarmd/", env!("CARGO_PKG_VERSION")))

@@ -80,7 +80,7 @@ pub(crate) fn add(
     hop: &str,
 ) {
     let mut put = |key: &'static str, value: &str| {
-        if let Ok(value) = HeaderValue::from_str(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             headers.append(key, value);
         }
     };

@@ -236,7 +236,7 @@ impl Call {
         let status = u16::try_from(response.status).unwrap_or_default();
         let mut head = http::Response::builder().status(status);
         for header in response.headers {
-            head = head.header(header.name, header.value);
+            head = head.header(header.name, header.value.as_bytes());
         }
         head.body(Body::default()).map_err(|error| self.failed(&error.to_string()))
     }

@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 
 use super::{password, remove_spellings};
 use crate::body::{Body, plain};
+use crate::headers::header_value;
 use crate::limits::{LOGIN_BYTES_MAX, LOGINS_WAITING_MAX};
 use crate::lock;
 use crate::state::Proxy;
@@ -59,7 +60,7 @@ impl BasicAuth {
     pub(super) fn new(settings: middleware::BasicAuth) -> Option<Self> {
         let user_header = settings.user_header.as_deref().map(HeaderName::try_from);
         Some(Self {
-            challenge: settings.challenge.as_str().try_into().ok()?,
+            challenge: header_value(&settings.challenge)?,
             user_header: user_header.transpose().ok()?,
             known: Mutex::new(LruCache::new(KNOWN_MAX)),
             waiting: Semaphore::new(LOGINS_WAITING_MAX),
@@ -99,7 +100,7 @@ impl BasicAuth {
         }
         if let Some(name) = &self.user_header {
             remove_spellings(&mut head.headers, name);
-            if let Ok(value) = self.settings.users[user].0.as_str().try_into() {
+            if let Some(value) = header_value(&self.settings.users[user].0) {
                 head.headers.insert(name, value);
             }
         }

@@ -216,6 +216,23 @@ async fn a_response_returns_through_the_steps_that_its_request_has_passed() {
 }
 
 #[tokio::test]
+async fn text_outside_ascii_reaches_headers_unchanged() {
+    let user = USER.replacen("ann", "jörg", 1);
+    let pair = Pair::with(&format!(
+        "redirect-path=^/old$ /büro,basic-auth={user},basic-auth.realm=Geschützt,\
+         basic-auth.user-header=X-User,response-header=X-Site: Zürich"
+    ))
+    .await;
+    assert_contains(&pair.ask("GET /old", "").await, "location: https://proxy/büro");
+    assert_contains(&pair.ask("GET /", "").await, r#"realm="Geschützt""#);
+
+    // The task shows the bytes of a request's headers as escapes.
+    let seen = pair.ask("GET /", "Authorization: Basic asO2cmc6c2VjcmV0\r\n").await;
+    assert_contains(&seen, "x-site: Zürich");
+    assert_contains(&seen, r#""x-user": "j\xc3\xb6rg""#);
+}
+
+#[tokio::test]
 async fn a_rewrite_cannot_leave_the_prefix_that_it_adds() {
     let pair = Pair::with("redirect-path=^/old$ /api,strip-prefix=/api,add-prefix=/public").await;
     assert_contains(&pair.ask("GET /old?q", "").await, "location: https://proxy/api?q");
