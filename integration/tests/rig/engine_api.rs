@@ -26,7 +26,7 @@ fn the_docker_command_cannot_tell_swarmd_from_dockerd() -> Result<()> {
     ours.ok(&format!(
         "docker service create -q {QUICK} --name db --network back busybox sleep 900"
     ))?;
-    let ping = "docker exec $(docker ps -qf name=db) ping -c1 tasks.db >/dev/null";
+    let ping = "docker exec $(docker ps -qf name=^db) ping -c1 tasks.db >/dev/null";
     ours.eventually(ping, "")?;
     ours.prints("docker network ls -f name=back --format '{{.Name}}'", "back")?;
     ours.refuses("docker run --network back busybox true", "network back not manually attachable")?;
@@ -103,7 +103,7 @@ fn check_engine_passthrough(docker: &Docker) -> Result<()> {
     let events = docker.spawn("docker events --since 1")?;
     docker.prints("head -c 5000000 /dev/zero | docker run -i --rm busybox wc -c", "5000000")?;
     let done =
-        docker.sh("docker exec $(docker ps -qf name=db) sh -c 'echo a; echo b >&2; exit 5'")?;
+        docker.sh("docker exec $(docker ps -qf name=^db) sh -c 'echo a; echo b >&2; exit 5'")?;
     ensure!((done.code, &*done.out, &*done.err) == (5, "a\n", "b\n"), "{done:?}");
     docker.ok("printf 'FROM busybox\nENV A=1' | DOCKER_BUILDKIT=0 docker build -t built -")?;
     docker.prints("docker save built | docker load", "Loaded image: built:latest")?;
@@ -121,7 +121,7 @@ fn check_no_connection_leak(cluster: &Cluster, docker: &Docker) -> Result<()> {
     };
     let before = open()?;
     for _ in 0..CLIENTS {
-        let silent = "docker exec $(docker ps -qf name=db) sh -c 'echo begun; sleep 900'";
+        let silent = "docker exec $(docker ps -qf name=^db) sh -c 'echo begun; sleep 900'";
         docker.spawn(silent)?.wait_for("begun")?;
         docker.spawn("docker events --since 1")?.wait_for("volume")?;
     }

@@ -70,7 +70,7 @@ fn a_swarm_migrates_machine_by_machine_and_one_rolls_back() -> Result<()> {
 
     manager.ok("docker swarm leave --force")?;
     cluster.join(node, Role::Worker, &["--hostname", &last])?;
-    let log = "docker exec $(docker ps -qf name=db) cat /data/log";
+    let log = "docker exec $(docker ps -qf name=^db) cat /data/log";
     manager.eventually(log, "start start")?;
     wait_served(&cluster, 2, 8080)?;
 

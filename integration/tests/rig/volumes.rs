@@ -163,7 +163,7 @@ fn swarm_mode_starts_the_same_task_on_an_empty_volume() -> Result<()> {
         "docker service create -d --no-resolve-image --name db {MOUNT} {IMAGE} sh -c '{}'",
         COUNTS_STARTS[2]
     ))?;
-    let rows = "docker exec $(docker ps -qf name=db) cat /data/rows";
+    let rows = "docker exec $(docker ps -qf name=^db) cat /data/rows";
     worker.eventually(rows, "row row")?;
     manager.ok("docker node update --availability active $(docker node ls -qf role=manager)")?;
     rig.cut_power(WORKER)?;
