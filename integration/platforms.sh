@@ -33,7 +33,7 @@ eventually() {
 
 # Without rustup's downloads, conda-forge has a toolchain with the source of its standard library.
 choose_toolchain() {
-    local rust=${XDG_CACHE_HOME:-$HOME/.cache}/swarmd-tools/cross-rust
+    local rust=${XDG_CACHE_HOME:-$HOME/.cache}/swarmd-tools/cross-rust-1.100
     if [ ! -x "$rust/bin/cargo" ]; then
         ! rustup target add aarch64-unknown-linux-gnu || return 0
         micromamba create -q -y -p "$rust" -c conda-forge "rust>=1.100" "rust-src>=1.100" ||
