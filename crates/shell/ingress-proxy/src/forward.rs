@@ -21,8 +21,7 @@ use crate::abandonment::{Unserved, Watch};
 use crate::body::{Body, Payload, plain};
 use crate::ejection;
 use crate::h2_pool::StreamSlot;
-use crate::headers;
-use crate::headers::header_value;
+use crate::headers::{self, header_value};
 use crate::limits::{UPDATE_WAIT_TIMEOUT, WAIT_TIMEOUT, WAKE_TIMEOUT};
 use crate::load_balancer::{self, Basis, Choice, ServiceRoute};
 use crate::local::Lease;
@@ -308,8 +307,8 @@ fn count_failure(failure: Failure, choice: &Choice<'_>, endpoint: &Endpoint, pay
 fn set_sticky_cookie(response: &mut Response<Body>, endpoint: &Endpoint, is_secure: bool) {
     let cookie = &endpoint.cookie;
     let secure = if is_secure { " Secure;" } else { "" };
-    if let Some(value) = header_value(&format!("{cookie}; Path=/;{secure} HttpOnly; SameSite=Lax"))
-    {
+    let text = format!("{cookie}; Path=/;{secure} HttpOnly; SameSite=Lax");
+    if let Some(value) = header_value(&text) {
         response.headers_mut().append(SET_COOKIE, value);
     }
 }

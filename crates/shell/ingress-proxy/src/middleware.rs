@@ -29,8 +29,7 @@ pub(crate) use self::rate_limit::Buckets;
 use self::rate_limit::RateLimit;
 use crate::body::{self, Body, plain};
 use crate::forward::Visitor;
-use crate::headers;
-use crate::headers::header_value;
+use crate::headers::{self, header_value};
 use crate::state::Proxy;
 
 /// The middleware of a route. It outlives tables, and with it its counters and caches.
@@ -318,8 +317,7 @@ fn redirect(settings: &Redirect, passage: &Passage<'_>, head: &Parts) -> Option<
 
     let status = StatusCode::from_u16(settings.status(head.method.as_str()));
     let mut response = plain(status.unwrap_or(StatusCode::FOUND), "");
-    let value = header_value(&location);
-    set_or_remove(response.headers_mut(), &LOCATION, value.as_ref());
+    headers::set(response.headers_mut(), LOCATION, &location);
     Some(response)
 }
 
