@@ -7,6 +7,7 @@
 
 pub(crate) mod client;
 mod codec;
+mod final_status;
 pub(crate) mod server;
 
 use std::pin::Pin;

@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status};
 
 pub(crate) use super::Reply;
 use super::codec::{AnyStream, Codec, Decode, Encode, Outgoing};
+use super::final_status::KeepStatus;
 
 /// Carries the HTTP requests of a client: a channel, or a service in the same process.
 pub trait Transport: GrpcService<Body, ResponseBody: ResponseBody, Future: Send> + Send {}
@@ -45,11 +46,11 @@ impl<M> Future for Call<'_, M> {
 
 /// Makes the four kinds of calls.
 #[derive(Debug, Clone)]
-pub(crate) struct Caller<T>(Grpc<T>);
+pub(crate) struct Caller<T>(Grpc<KeepStatus<T>>);
 
 impl<T: Transport> Caller<T> {
     pub(crate) fn new(transport: T) -> Self {
-        Self(Grpc::new(transport))
+        Self(Grpc::new(KeepStatus(transport)))
     }
 
     pub(crate) fn limit_requests(self, bytes: usize) -> Self {
