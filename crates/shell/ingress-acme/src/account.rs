@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::client::Client;
 use crate::error::Error;
 use crate::renewal::certificate_id;
+use crate::site_key;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const POLLS_MAX: usize = 60;
@@ -133,7 +134,7 @@ impl Account {
             None => self.inner.new_order(&NewOrder::new(&names)).await,
         };
         let placed = placed.map_err(|error| self.client.with_retry_after(error))?;
-        Ok(Order { url: placed.url().to_owned(), key: KeyPair::generate()?.serialize_pem() })
+        Ok(Order { url: placed.url().to_owned(), key: site_key::generate()?.serialize_pem() })
     }
 
     /// Returns the answer to the DNS-01 challenge of an order. There is none if the CA has

@@ -9,6 +9,7 @@ mod client;
 mod error;
 pub mod local;
 mod renewal;
+mod site_key;
 
 pub use account::{Account, DnsProof, ExternalAccount, Order, Registration, Validation};
 pub use client::check_roots;

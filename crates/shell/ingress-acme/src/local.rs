@@ -8,6 +8,7 @@ use rcgen::{
 };
 
 use crate::error::Error;
+use crate::site_key;
 
 const DAY: u64 = 24 * 60 * 60;
 const ROOT_DAYS: u64 = 20 * 365;
@@ -65,7 +66,7 @@ impl Root {
     pub fn issue(&self, host: &str, now: u64) -> Result<String, Error> {
         let issuer = Issuer::from_ca_cert_pem(&self.certificate, KeyPair::from_pem(&self.key)?)?;
         let mut params = CertificateParams::new([host.to_owned()])?;
-        let key = KeyPair::generate()?;
+        let key = site_key::generate()?;
         prepare(&mut params, "swarmd ingress", now, LEAF_DAYS);
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -91,5 +92,14 @@ mod tests {
             let validity = inspect(issued.as_bytes(), host).unwrap();
             assert_eq!(validity.not_after, now + 90 * DAY);
         }
+    }
+
+    #[test]
+    fn a_site_gets_a_p256_key() {
+        let root = Root::generate("test", &PRIVATE_DOMAINS, 0).unwrap();
+        let issued = root.issue("a.localhost", 0).unwrap();
+
+        let key = &issued[issued.find("-----BEGIN PRIVATE KEY").unwrap()..];
+        assert_eq!(KeyPair::from_pem(key).unwrap().algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
     }
 }

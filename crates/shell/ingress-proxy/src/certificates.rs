@@ -5,15 +5,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ingress_routes::{Entry, KeyedChain, wildcard_of};
-use rustls::ServerConfig;
 use rustls::server::ServerSessionMemoryCache;
 
-use crate::tls;
+use crate::tls::{self, PublicConfigs};
 
 #[derive(Clone)]
 struct Loaded {
     pem: KeyedChain,
-    config: Arc<ServerConfig>,
+    config: Arc<PublicConfigs>,
 }
 
 /// Certificates by host.
@@ -35,7 +34,7 @@ impl Certificates {
         for (host, pem) in &entry.certificates {
             let unchanged =
                 before(host).filter(|old| old.pem == *pem).map(|old| old.config.clone());
-            match unchanged.map_or_else(|| tls::public(pem, sessions.clone()), Ok) {
+            match unchanged.map_or_else(|| tls::public(pem, sessions), Ok) {
                 Ok(config) => {
                     let pem = pem.clone();
                     loaded.0.insert(host.clone(), Loaded { pem, config });
@@ -55,7 +54,7 @@ impl Certificates {
     }
 
     /// Returns the certificate of a host, or else that of its wildcard.
-    pub(crate) fn for_name(&self, name: &str) -> Option<Arc<ServerConfig>> {
+    pub(crate) fn for_name(&self, name: &str) -> Option<Arc<PublicConfigs>> {
         let found = self.0.get(name).or_else(|| self.0.get(&wildcard_of(name)?));
         found.map(|loaded| loaded.config.clone())
     }
@@ -63,7 +62,7 @@ impl Certificates {
     /// Returns the certificate for a client that connects to an IP address, and so sends no name.
     /// Behind NAT, the local address has no certificate. The certificate of the IP address that
     /// sorts first is then used.
-    pub(crate) fn for_address(&self, local: IpAddr) -> Option<Arc<ServerConfig>> {
+    pub(crate) fn for_address(&self, local: IpAddr) -> Option<Arc<PublicConfigs>> {
         let addresses = self.0.keys().filter(|host| host.parse::<IpAddr>().is_ok());
         let exact = self.0.get(&local.to_string());
         let found = exact.or_else(|| self.0.get(addresses.min()?));

@@ -208,7 +208,8 @@ async fn handshake(
         if port == Port::Hop || (name == Some(HOP_SERVER_NAME) && view.has_public_way()) {
             (view.hop.clone(), true)
         } else {
-            (proxy.certificate(&view, name, local).ok_or(io::ErrorKind::NotFound)?, false)
+            let configs = proxy.certificate(&view, name, local).ok_or(io::ErrorKind::NotFound)?;
+            (configs.for_groups(hello.named_groups().unwrap_or_default()), false)
         }
     };
 

@@ -27,7 +27,8 @@ use crate::limits::WAITING_MAX;
 use crate::local::LocalTasks;
 use crate::metrics::{Meter, ProxyMetrics};
 use crate::middleware::{self, Buckets, Chain};
-use crate::{lock, sticky, tls};
+use crate::tls::{self, PublicConfigs};
+use crate::{lock, sticky};
 
 /// How long a task is avoided after a failure. Meanwhile it is chosen only as a last resort.
 const FAILURE_COOLDOWN: Duration = Duration::from_secs(10);
@@ -40,7 +41,7 @@ pub(crate) struct Proxy {
     view: watch::Sender<Option<Arc<View>>>,
     sessions: Arc<ServerSessionMemoryCache>,
     /// A self-signed certificate for routed hosts that have none yet.
-    placeholder: OnceLock<Option<Arc<ServerConfig>>>,
+    placeholder: OnceLock<Option<Arc<PublicConfigs>>>,
     pub(crate) local_tasks: LocalTasks,
     pub(crate) reservations: Reservations,
     /// Cancelled when the proxy must finish its requests and exit.
@@ -276,14 +277,14 @@ impl Proxy {
         view: &View,
         name: Option<&str>,
         local: IpAddr,
-    ) -> Option<Arc<ServerConfig>> {
+    ) -> Option<Arc<PublicConfigs>> {
         let name = name.map(|name| name.trim_end_matches('.'));
         let configured = match name {
             Some(name) => view.certificates.for_name(name),
             None => view.certificates.for_address(local),
         };
 
-        let generate = || tls::public(&tls::generate_identity().ok()?, self.sessions.clone()).ok();
+        let generate = || tls::public(&tls::generate_identity().ok()?, &self.sessions).ok();
         configured.or_else(|| {
             // A host without a route gets no placeholder, so its handshake fails.
             view.routes.of_host(name.unwrap_or_default()).next()?;

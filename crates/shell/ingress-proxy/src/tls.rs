@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use ingress_routes::KeyedChain;
+use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
@@ -13,8 +14,8 @@ use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
-    SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, NamedGroup,
+    ServerConfig, SignatureScheme,
 };
 use sha2::{Digest, Sha256};
 
@@ -33,8 +34,9 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 /// Generates a key and a self-signed certificate for the hop.
 pub(crate) fn generate_identity() -> Result<KeyedChain, rcgen::Error> {
-    let generated = rcgen::generate_simple_self_signed(["proxy".to_owned()])?;
-    Ok(KeyedChain(generated.cert.pem() + &generated.signing_key.serialize_pem()))
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+    let certificate = CertificateParams::new(["proxy".to_owned()])?.self_signed(&key)?;
+    Ok(KeyedChain(certificate.pem() + &key.serialize_pem()))
 }
 
 pub(crate) fn fingerprint(certificate: &[u8]) -> String {
@@ -68,18 +70,51 @@ pub(crate) fn sessions() -> Arc<ServerSessionMemoryCache> {
     ServerSessionMemoryCache::new(SESSIONS_MAX)
 }
 
-/// Builds the configuration that serves clients with one certificate.
+/// The configurations that serve clients with one certificate.
+///
+/// rustls insists on P-384 if both sides support it, which would cost most clients a second round
+/// trip. So a client gets that key exchange only if it prefers it. See decision 0800.
+pub(crate) struct PublicConfigs {
+    with_p384: Arc<ServerConfig>,
+    without_p384: Arc<ServerConfig>,
+}
+
+impl PublicConfigs {
+    /// Selects the configuration for a client with these groups, in its order of preference.
+    pub(crate) fn for_groups(&self, offered: &[NamedGroup]) -> Arc<ServerConfig> {
+        let supported = &self.with_p384.crypto_provider().kx_groups;
+        let is_supported = |group: &&NamedGroup| supported.iter().any(|own| own.name() == **group);
+
+        match offered.iter().find(is_supported) {
+            Some(NamedGroup::secp384r1) => self.with_p384.clone(),
+            _ => self.without_p384.clone(),
+        }
+    }
+}
+
+/// Builds the configurations that serve clients with one certificate.
 pub(crate) fn public(
     pem: &KeyedChain,
-    sessions: Arc<ServerSessionMemoryCache>,
-) -> Result<Arc<ServerConfig>, BoxError> {
-    let mut config = ServerConfig::builder_with_provider(provider())
-        .with_safe_default_protocol_versions()?
-        .with_no_client_auth()
-        .with_cert_resolver(load(pem)?);
-    config.alpn_protocols = vec![H2.to_vec(), HTTP1.to_vec()];
-    config.session_storage = sessions;
-    Ok(Arc::new(config))
+    sessions: &Arc<ServerSessionMemoryCache>,
+) -> Result<Arc<PublicConfigs>, BoxError> {
+    let certificate = load(pem)?;
+    let build = |provider| -> Result<_, Error> {
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_cert_resolver(certificate.clone());
+        config.alpn_protocols = vec![H2.to_vec(), HTTP1.to_vec()];
+        config.session_storage = sessions.clone();
+        Ok(Arc::new(config))
+    };
+
+    let mut without_p384 = Arc::unwrap_or_clone(provider());
+    without_p384.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
+
+    Ok(Arc::new(PublicConfigs {
+        with_p384: build(provider())?,
+        without_p384: build(Arc::new(without_p384))?,
+    }))
 }
 
 /// Builds a server configuration that accepts only proxies with these fingerprints.

@@ -1,8 +1,17 @@
-//! No change of certificates leaves a routed host without a handshake.
+//! The handshakes of visitors. No change of certificates leaves a routed host without one.
+
+use std::sync::Arc;
 
 use ingress_routes::{Entry, KeyedChain, Route, Table, Target};
+use rustls::NamedGroup::{X25519, secp256r1, secp384r1};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, HandshakeKind, NamedGroup, RootCertStore, SupportedProtocolVersion};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 
-use super::LOCALHOST;
+use super::{HTTPS, LOCALHOST, Pair};
 use crate::state::Proxy;
 use crate::tls;
 
@@ -30,7 +39,7 @@ fn a_routed_host_keeps_its_last_usable_certificate_or_gets_a_placeholder() {
         let config = proxy.certificate(&view, Some("a.test"), LOCALHOST).unwrap();
         (config, problems.len())
     };
-    let is_same = std::sync::Arc::ptr_eq;
+    let is_same = Arc::ptr_eq;
     let (placeholder, _) = serve(None);
     let (working, _) = serve(Some(tls::generate_identity().unwrap()));
     assert!(!is_same(&placeholder, &working));
@@ -38,4 +47,47 @@ fn a_routed_host_keeps_its_last_usable_certificate_or_gets_a_placeholder() {
     assert!(is_same(&after_damage, &working) && problems == 1);
     assert!(is_same(&serve(None).0, &working));
     assert!(!is_same(&serve(Some(identity.clone())).0, &working));
+}
+
+/// Configures a client that trusts a certificate, and offers these groups in this order.
+fn visitor(
+    trusted: &KeyedChain,
+    version: &'static SupportedProtocolVersion,
+    groups: &[NamedGroup],
+) -> TlsConnector {
+    let mut provider = Arc::unwrap_or_clone(tls::provider());
+    provider.kx_groups.retain(|group| groups.contains(&group.name()));
+    provider.kx_groups.sort_by_key(|own| groups.iter().position(|group| *group == own.name()));
+
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(trusted.0.as_bytes()).unwrap()).unwrap();
+    let config = ClientConfig::builder_with_provider(Arc::new(provider))
+        .with_protocol_versions(&[version])
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    Arc::new(config).into()
+}
+
+#[tokio::test]
+async fn a_visitor_gets_its_preferred_key_exchange_without_a_second_hello() {
+    let offers: [&[NamedGroup]; 4] = [
+        &[X25519, secp256r1, secp384r1],
+        &[secp256r1, secp384r1],
+        &[secp384r1, X25519],
+        &[secp384r1],
+    ];
+    let pair = Pair::new().await;
+
+    for version in [&TLS13, &TLS12] {
+        for groups in offers {
+            let stream = TcpStream::connect((pair.entry.addresses.public, HTTPS)).await.unwrap();
+            let visitor = visitor(&pair.certificate, version, groups);
+            let secured = visitor.connect("proxy".try_into().unwrap(), stream).await.unwrap();
+
+            let (_, session) = secured.get_ref();
+            assert_eq!(session.handshake_kind(), Some(HandshakeKind::Full), "{groups:?}");
+            assert_eq!(session.negotiated_key_exchange_group().unwrap().name(), groups[0]);
+        }
+    }
 }

@@ -295,8 +295,8 @@ async fn a_task_may_speak_https() {
     let mut pair = Pair::with("protocol=https").await;
     let listener = TcpListener::bind((LOCALHOST, 0)).await.unwrap();
     pair.route_to(listener.local_addr().unwrap().port());
-    let config = tls::public(&tls::generate_identity().unwrap(), tls::sessions());
-    let acceptor = TlsAcceptor::from(config.unwrap());
+    let configs = tls::public(&tls::generate_identity().unwrap(), &tls::sessions());
+    let acceptor = TlsAcceptor::from(configs.unwrap().for_groups(&[]));
     tokio::spawn(async move {
         let (stream, _) = listener.accept().await.unwrap();
         let mut stream = Box::pin(acceptor.accept(stream)).await.unwrap();
