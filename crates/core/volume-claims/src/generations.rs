@@ -215,12 +215,17 @@ pub fn is_current_copy(view: &State, claim: &Claim, node: NodeId) -> Option<bool
         return Some(true);
     }
 
-    // The record of a machine that has joined again names the node ID that it had before.
-    record.map(|record| {
-        record.is_current
-            && record.generation == claim.generation.number
-            && record.holder == claim.node
-    })
+    record.map(|record| describes_claimed_copy(claim, record))
+}
+
+/// Whether a node has the claimed copy under a new ID, because its machine has joined again.
+pub fn has_rejoined_with_copy(view: &State, claim: &Claim, node: NodeId) -> bool {
+    record_on(view, claim, node).is_some_and(|record| describes_claimed_copy(claim, record))
+}
+
+/// The record of a machine that has joined again names the node ID that it had before.
+fn describes_claimed_copy(claim: &Claim, record: &CopyRecord) -> bool {
+    record.is_current && record.generation == claim.generation.number && record.holder == claim.node
 }
 
 /// Whether the tasks of a claim never start without its data.

@@ -329,8 +329,11 @@ fn unclaimed_copies<'a>(view: &'a State, volume: &'a str) -> impl Iterator<Item 
 /// state has forgotten. A copy without a generation counts if its node has the same name.
 pub fn rejoined_holder(view: &State, lost: NodeId, volume: &str) -> Option<NodeId> {
     let claim = view.claims_of(volume).find(|claim| claim.node == lost)?;
-    unclaimed_copies(view, volume).find(|node| {
+    let holders = unclaimed_copies(view, volume).filter(|node| {
         let is_namesake = || view.node_name(*node) == view.node_name(lost);
         volume_claims::is_current_copy(view, claim, *node).unwrap_or_else(is_namesake)
-    })
+    });
+
+    // While an operator must choose between two copies, both are current.
+    holders.min_by_key(|node| !volume_claims::has_rejoined_with_copy(view, claim, *node))
 }

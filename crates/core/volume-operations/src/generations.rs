@@ -5,7 +5,7 @@ use types::Claim;
 use types::Refusal;
 use types::generation::Generation;
 use types::operation::OperationOutcome;
-use volume_claims::{Data, next_generation, obstacle};
+use volume_claims::{Data, Obstacle, next_generation, obstacle};
 
 use crate::request::Result;
 
@@ -17,6 +17,13 @@ pub(crate) fn check_current(view: &State, claim: &Claim) -> Result<()> {
         Some(found) => Err(Refusal::new(found.describe(view, claim), hint)),
         None => Ok(()),
     }
+}
+
+/// Describes a copy that supersedes the claimed one. An operation that has begun before that was
+/// known must fail, because its commit would give the claim a generation that outranks that copy.
+pub(crate) fn describe_rival(view: &State, claim: &Claim) -> Option<String> {
+    let found = obstacle(view, claim).filter(|found| matches!(found, Obstacle::Superseded(_)))?;
+    Some(found.describe(view, claim))
 }
 
 /// Returns the generation of a claim whose data a restore has replaced.

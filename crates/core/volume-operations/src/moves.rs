@@ -17,7 +17,7 @@ use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Ref
 use volume_claims::{Data, Group, next_generation, single_namespace};
 
 use crate::architectures::warning_between;
-use crate::generations::check_current;
+use crate::generations::{check_current, describe_rival};
 use crate::history::History;
 use crate::progress::fail;
 use crate::request::{PIN_FIRST, Result, busy, check_capacity, check_node, no_claim, slot_of};
@@ -326,6 +326,9 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation, moved: &Move) 
     let subject = (operation.volume.clone(), operation.slot);
     if group(view, &subject, moved.from) != moved.claims {
         return Some("the claims or the mounts of its services have changed".to_owned());
+    }
+    if let Some(why) = stored_claims(view, moved).find_map(|claim| describe_rival(view, claim)) {
+        return Some(why);
     }
 
     // A command that runs during the first copy may end before the tasks must stop.

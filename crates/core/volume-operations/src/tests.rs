@@ -7,6 +7,7 @@ use test_state::node_id as node;
 use types::backup::{Method, Retention};
 use types::container::{Mount, MountKind, VolumeOptions};
 use types::entropy::SeededEntropy;
+use types::generation::CopyRecord;
 use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::{
     Annotations, Claim, ClaimId, Cluster, ContainerSpec, Entropy, Inventory, Meta, Node, NodeId,
@@ -130,6 +131,18 @@ impl World {
             self.now = at;
         }
         self.now = end;
+    }
+
+    /// Lets a node report a copy of `data` that was the current one on `holder` in a generation.
+    fn report_copy(&mut self, number: u128, generation: u64, holder: u128) {
+        let origin = self.state.claim("data", 1).unwrap().origin();
+        let holder = node(holder);
+        let record = CopyRecord { generation, holder, is_current: true, origin, resumed_in: 0 };
+
+        let mut inventory = Inventory::clone(self.state.inventories().get(node(number)).unwrap());
+        inventory.local.insert("data".to_owned());
+        inventory.generations.records.insert(("data".to_owned(), 1), record);
+        self.write(vec![Action::Update(inventory.into())]);
     }
 
     fn active(&self) -> Vec<Operation> {

@@ -14,7 +14,7 @@ use types::{Claim, Node, Service, ServiceId, ServiceMode, ServiceSpec, Task, Tas
 use volume_claims::{RequiredNodes, VolumeConflict, VolumeUse};
 use volume_operations::Refusal;
 
-use super::{CheckMode, Result, copies, groups, refuse, replication};
+use super::{CheckMode, Result, copies, generations, groups, refuse, replication};
 use crate::error::ControlError;
 
 /// Refuses a spec that would put the data of a volume at risk, or could never reach it.
@@ -253,6 +253,7 @@ fn replicas_share_one_copy(spec: &ServiceSpec, mount: &Mount) -> bool {
 pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
     const NAMED_MAX: usize = 10;
     replication::check_node_removal(state, node)?;
+    generations::check_node_removal(state, node.id)?;
 
     let mut names: Vec<_> = state
         .claims()

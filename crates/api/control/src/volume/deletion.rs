@@ -29,8 +29,11 @@ pub fn report(
         return Err(ControlError::Forbidden("a worker reports only its own volumes".to_owned()));
     }
 
-    let ended: Vec<_> =
-        state.claims_of(name).filter(|claim| is_current_copy(&state, claim, node)).collect();
+    let ended: Vec<_> = state
+        .claims_of(name)
+        .filter(|claim| is_current_copy(&state, claim, node))
+        .filter(|claim| !has_current_copy_elsewhere(&state, claim, node))
+        .collect();
     if ended.is_empty() || is_needed(&state, name) || is_host_path(&state, name, node) {
         return Ok(());
     }
@@ -83,6 +86,15 @@ fn is_current_copy(state: &State, claim: &Claim, node: NodeId) -> bool {
         return claim.node == node;
     }
     volume_claims::is_current_copy(state, claim, node) == Some(true)
+}
+
+/// Two copies are current while an operator must choose between them.
+fn has_current_copy_elsewhere(state: &State, claim: &Claim, node: NodeId) -> bool {
+    state.inventories().iter().any(|inventory| {
+        inventory.id != node
+            && inventory.contains(&claim.volume)
+            && volume_claims::is_current_copy(state, claim, inventory.id) == Some(true)
+    })
 }
 
 fn has_unclaimed_copy_elsewhere(state: &State, name: &str, node: NodeId) -> bool {

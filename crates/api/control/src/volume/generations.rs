@@ -5,6 +5,9 @@
 //! records that it must store next. A restored cluster state learns from them where the current
 //! data is. See `design/volumes.md`.
 
+#[cfg(test)]
+mod tests;
+
 use cluster_state::{Action, Draft, State};
 use types::claim::{AbandonedCopy, VOLUME_NAME_BYTES_MAX};
 use types::generation::{COPY_RECORDS_MAX, CopyRecords, ReportedGenerations, is_origin};
@@ -15,7 +18,7 @@ use volume_claims::{Obstacle, is_current_copy};
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::volume_location::Status;
 
-use super::{Result, may_have_volume};
+use super::{Result, may_have_volume, refuse};
 use crate::crud;
 use crate::error::ControlError;
 use crate::hint;
@@ -221,6 +224,35 @@ fn remedy(state: &State, claim: &Claim, obstacle: Obstacle) -> String {
             format!("wait for that node; if the volume has not moved, run {keep}")
         }
     }
+}
+
+/// Refuses to remove a node with a copy that an operator may still choose. The cluster would forget
+/// that copy, and start the tasks on the other one.
+pub(super) fn check_node_removal(state: &State, node: NodeId) -> Result<()> {
+    let has_candidate = |claim: &Claim| {
+        matches!(volume_claims::obstacle(state, claim), Some(Obstacle::Superseded(_)))
+            && is_current_copy(state, claim, node) == Some(true)
+            && may_have_volume(state, node, &claim.volume)
+    };
+    let contested = state
+        .claims()
+        .iter()
+        .filter(|claim| claim.pinned && state.pins_volumes() && claim.node != node)
+        .filter(|claim| !state.is_volume_of_copy(&claim.volume))
+        .find(|claim| has_candidate(claim));
+    let Some(claim) = contested else { return Ok(()) };
+
+    let here = state.node_name(claim.node);
+    refuse(
+        &format!(
+            "the node has a copy of volume {:?} with data that the one on node {here} may lack",
+            claim.volume
+        ),
+        &format!(
+            "to give that data up, run {} first, or use --force",
+            pin(state, claim, claim.node)
+        ),
+    )
 }
 
 /// Reports a claim whose copy must not be used. The wait for a node that is not down is left out,

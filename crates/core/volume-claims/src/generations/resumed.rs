@@ -8,7 +8,7 @@ use types::generation::{CopyRecord, Generation};
 use types::level::RESUMED_COPIES;
 use types::{Claim, Inventory, NodeId};
 
-use super::{NewerCopy, is_protected, is_stale, newer_copy, record_on};
+use super::{NewerCopy, has_rejoined_with_copy, is_protected, is_stale, newer_copy, record_on};
 
 /// The epoch of a cluster that was never recovered.
 const FIRST_EPOCH: u64 = 1;
@@ -55,7 +55,7 @@ pub(super) fn is_contested(view: &State, claim: &Claim, node: NodeId) -> bool {
     // The claimed data may have moved on in a change that the cluster state has lost.
     let has_claimed_data = match record_on(view, claim, node) {
         Some(record) if record.generation > claim.generation.number => record.is_current,
-        _ => node == claim.node,
+        _ => node == claim.node || has_rejoined_with_copy(view, claim, node),
     };
     let contests = |newer| is_claimed_copy_contested(view, claim, newer);
 

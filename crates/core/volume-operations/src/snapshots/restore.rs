@@ -95,6 +95,11 @@ pub(crate) fn reads(view: &State, part: &Operation) -> bool {
 /// Returns why a restore of a snapshot that has not begun to replace data must not continue.
 pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<String> {
     let release = operation.as_snapshot_restore()?.release;
+    let claim = view.claim(&operation.volume, operation.slot);
+    if let Some(why) = claim.and_then(|claim| crate::generations::describe_rival(view, claim)) {
+        return Some(why);
+    }
+
     if let Some(failed) = view.snapshot_restores(release).find(|other| other.phase == Phase::Failed)
     {
         return Some(format!("the restore of volume {:?} has failed", failed.volume));
@@ -103,7 +108,6 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<Stri
         return Some("its rollback was interrupted".to_owned());
     }
 
-    let claim = view.claim(&operation.volume, operation.slot);
     claim
         .is_none_or(|claim| claim.node != operation.node)
         .then(|| "the volume has left the node of its snapshot".to_owned())

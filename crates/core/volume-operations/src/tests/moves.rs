@@ -81,11 +81,13 @@ fn the_volumes_of_a_task_move_in_one_commit_that_only_the_destination_can_ask_fo
 
 #[test]
 fn every_failure_in_every_phase_leaves_the_claim_where_it_was() {
-    let faults: [fn(&mut World, OperationId); 7] = [
+    let faults: [fn(&mut World, OperationId); 8] = [
         |world, _| world.set(2, NodeState::Down),
         |world, _| world.set(3, NodeState::Down),
         |world, _| world.forbid_node_3(),
         |world, _| world.add_second_volume(),
+        // A node returns with a newer copy.
+        |world, _| world.report_copy(1, 7, 1),
         |world, id| world.source_reports(id, Phase::Failed),
         |world, id| world.reports(id, &[Phase::Failed]),
         |world, id| world.write(vec![cancel(&world.state, world.get(id)).unwrap()]),

@@ -186,3 +186,20 @@ fn under_random_events_no_swap_begins_without_the_whole_group_or_beside_a_live_n
     }
     assert!(recovered > 50, "only {recovered} groups were recovered");
 }
+
+#[test]
+fn of_two_current_copies_that_of_the_lost_machine_counts_as_rejoined() {
+    for (rejoined, other) in [(1, 3), (3, 1)] {
+        let mut world = World::new(&[], false);
+        let mut claim = Claim::clone(world.state.claim("data", 1).unwrap());
+        claim.generation.number = 1;
+        // The copy was resumed after an earlier recovery.
+        claim.generation.epoch = 2;
+        world.write(vec![Action::Update(claim.into())]);
+        world.set(2, NodeState::Down);
+
+        world.report_copy(rejoined, 1, 2);
+        world.report_copy(other, 2, other);
+        assert_eq!(rejoined_holder(&world.state, node(2), "data"), Some(node(rejoined)));
+    }
+}

@@ -116,3 +116,13 @@ fn a_failover_ends_an_undo_and_says_where_the_newer_data_is() {
     assert!(failure_in(Phase::Stopping, former_primary).unwrap().contains("before its data"));
     assert!(failure_in(Phase::Swapping, former_primary).unwrap().contains(&restore.spare_volume()));
 }
+
+#[test]
+fn a_newer_copy_that_appears_meanwhile_ends_an_undo() {
+    let mut world = replicated_world(GroupPhase::Paired);
+    let restore = plan_undo(&mut world, node(2)).unwrap();
+    world.report_copy(1, 7, 1);
+
+    let why = crate::snapshots::restore::failure_reason(&world.state, &restore).unwrap();
+    assert!(why.contains("superseded"), "{why}");
+}

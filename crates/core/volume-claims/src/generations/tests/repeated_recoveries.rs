@@ -180,3 +180,19 @@ fn a_copy_that_the_restored_state_had_already_left_is_no_obstacle() {
     world.report(&[1, 2, 3]);
     assert_eq!((world.claim().node, world.obstacle()), (node(2), None));
 }
+
+#[test]
+fn a_used_copy_stays_current_if_its_machine_returns_as_another_node() {
+    let mut world = after_unheard_move(NEWEST);
+    pin_old_copy(&mut world);
+    world.lose(|_| {});
+    world.set_state(1, NodeState::Down);
+    let disk = world.disks.remove(&node(1)).unwrap();
+    world.disks.insert(node(3), disk);
+    world.report(&[2, 3]);
+
+    let claim = world.claim();
+    assert_eq!(obstacle(&world.state, &claim), Some(Obstacle::Superseded(node(2))));
+    let copies = [2, 3].map(|id| is_current_copy(&world.state, &claim, node(id)));
+    assert_eq!(copies, [Some(true), Some(true)]);
+}
