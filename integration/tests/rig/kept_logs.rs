@@ -1,4 +1,4 @@
-//! Kept logs on real engines: rotation, floods, power cuts, and their cost.
+//! Kept logs on real engines: rotation, floods, power cuts, damage, and their cost.
 
 use anyhow::{Result, ensure};
 use integration::{Cluster, Output};
@@ -65,6 +65,25 @@ fn every_line_is_kept_once_or_its_gap_is_marked() -> Result<()> {
         assert_eq!(numbers(stream), Vec::from_iter(1..=2_000));
     }
     Ok(())
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_damaged_log_ends_with_a_line_that_says_so() -> Result<()> {
+    let Some(cluster) = cluster(1, 1)? else { return Ok(()) };
+    create(&cluster, "torn", "-d --log-driver=json-file", "seq 3; sleep 600")?;
+    kept(&cluster, "torn", "3")?;
+
+    let rig = cluster.rig()?;
+    let container = rig.docker(2, &["ps", "-qf", "name=torn"])?.ok()?;
+    let log = rig.docker(2, &["inspect", "--format={{.LogPath}}", container.trim()])?.ok()?;
+    rig.on(2, &["sh", "-c", r#"printf '{"log":"4' >>"$0""#, log.trim()])?;
+
+    let output = cluster.ctl(0, &["logs", "--raw", "torn"])?;
+    assert_eq!(numbers(&output.out), [1, 2, 3]);
+    ensure!(output.err.starts_with("[swarmd] later lines may be missing"), "{}", output.err);
+    ensure!(output.err.contains("may be damaged"), "{}", output.err);
+    output.ok().map(drop)
 }
 
 /// Returns the processor time of all daemons and engines, in hundredths of a second.

@@ -170,6 +170,7 @@ impl LogPublisher {
                         task,
                         options: options.clone(),
                         records: records.clone(),
+                        has_sent: false,
                     };
                     readers.spawn(reader.run());
                 }
@@ -215,6 +216,7 @@ struct Reader {
     /// Selects the records that have not been sent yet.
     options: LogOptions,
     records: mpsc::Sender<api::LogMessage>,
+    has_sent: bool,
 }
 
 impl Reader {
@@ -222,7 +224,7 @@ impl Reader {
     async fn run(mut self) {
         while let Err(error) = self.read().await {
             if !self.options.follow || self.is_final(&error).await {
-                return log_read_error(self.task.id, &error);
+                return self.give_up(&error).await;
             }
             tokio::select! {
                 () = sleep(LOG_RETRY_DELAY) => {}
@@ -240,6 +242,7 @@ impl Reader {
             let next = chunk.timestamp.plus(Duration::from_nanos(1));
             self.options.since = self.options.since.max(next);
             self.options.tail = None;
+            self.has_sent = true;
 
             if self.records.send(self.to_log_message(chunk)).await.is_err() {
                 return Ok(());
@@ -258,6 +261,21 @@ impl Reader {
         let tasks = list_tasks(&self.event_loop).await;
         let listed = tasks.iter().find(|(task, _)| task.id == self.task.id);
         listed.is_none_or(|(_, state)| state.is_terminal())
+    }
+
+    /// Ends a log that breaks off with a line that says so. A reader that has sent nothing stays
+    /// silent, because any line would keep the managers from answering with the kept ones.
+    async fn give_up(&self, error: &ExecError) {
+        log_read_error(self.task.id, error);
+
+        if self.has_sent && self.options.stderr {
+            let notice = LogChunk {
+                timestamp: self.options.since,
+                output: Output::Stderr,
+                data: format!("[swarmd] later lines may be missing: {error}\n").into(),
+            };
+            let _client_is_gone = self.records.send(self.to_log_message(notice)).await;
+        }
     }
 
     fn to_log_message(&self, chunk: LogChunk) -> api::LogMessage {
@@ -464,6 +482,7 @@ mod tests {
             task: task.clone(),
             options: LogOptions { follow: true, ..LogOptions::default() },
             records,
+            has_sent: false,
         };
         tokio::spawn(async move {
             while let Some(Message::Tasks(answer)) = requested.recv().await {
@@ -473,15 +492,39 @@ mod tests {
         (reader, written)
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn resumes_followed_logs_after_an_error() {
-        let (reader, mut written) = follower(3, TaskState::Running);
-        reader.run().await;
+    /// Returns what a reader with these options sends of a running task with this many lines.
+    async fn lines_read(lines: u64, options: LogOptions) -> Vec<String> {
+        let (reader, mut written) = follower(lines, TaskState::Running);
+        Reader { options, ..reader }.run().await;
+
         let mut lines = Vec::new();
         while let Some(record) = written.recv().await {
-            lines.push(record.data);
+            lines.push(format!("{:?} {}", record.stream(), String::from_utf8_lossy(&record.data)));
         }
-        assert_eq!(lines, ["1", "2", "3"]);
+        lines
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn resumes_followed_logs_after_an_error() {
+        let lines = lines_read(3, LogOptions { follow: true, ..LogOptions::default() }).await;
+        assert_eq!(lines, ["Stdout 1", "Stdout 2", "Stdout 3"]);
+    }
+
+    #[tokio::test]
+    async fn a_log_that_breaks_off_ends_with_the_reason() {
+        let notice = "Stderr [swarmd] later lines may be missing: the engine restarts\n";
+        assert_eq!(lines_read(3, LogOptions::default()).await, ["Stdout 1", notice]);
+    }
+
+    #[tokio::test]
+    async fn a_client_that_wants_only_standard_output_gets_no_reason() {
+        let lines = lines_read(3, LogOptions { stderr: false, ..LogOptions::default() }).await;
+        assert_eq!(lines, ["Stdout 1"]);
+    }
+
+    #[tokio::test]
+    async fn a_log_of_which_nothing_can_be_read_is_left_to_the_keepers() {
+        assert_eq!(lines_read(0, LogOptions::default()).await, [""; 0]);
     }
 
     #[tokio::test(start_paused = true)]
