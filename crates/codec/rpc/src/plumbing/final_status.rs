@@ -2,7 +2,7 @@
 //!
 //! A manager forwards the leader's responses in pieces of any size, and ends them with a status of
 //! its own when the leader is lost. If a message is incomplete then, tonic ignores the trailers and
-//! reports an internal error, which no caller retries. It does pass on the errors of a body.
+//! reports an internal error, which no caller retries. It does keep the errors of a body.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
