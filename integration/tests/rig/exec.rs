@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
@@ -59,6 +60,30 @@ fn exec_behaves_the_same_in_local_and_remote_tasks() -> anyhow::Result<()> {
         sleep.wait()?;
     }
     cluster.wait("the commands to end", SOON, |c| Ok((count(c)? == 0).then_some(())))
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn exec_waits_for_a_short_pause_but_not_for_a_long_one() -> anyhow::Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    sleepers(&cluster, 0, "web", 1)?;
+    let rig = cluster.rig()?;
+    let container = rig.docker(1, &["ps", "-qf", "name=^web"])?.ok()?;
+    let append = ["exec", "web", "sh", "-c", "echo ran >>/runs; cat /runs"];
+    rig.docker(1, &["pause", container.trim()])?.ok()?;
+
+    let refused = cluster.ctl(0, &append)?;
+    ensure!(refused.code == 1 && refused.err.contains("is paused"), "{refused:?}");
+
+    let waiting = cluster.ctl_command(0, &append).stdout(Stdio::piped()).spawn()?;
+    std::thread::sleep(Duration::from_secs(2));
+    rig.docker(1, &["unpause", container.trim()])?.ok()?;
+
+    let done = waiting.wait_with_output()?;
+    ensure!(done.status.success() && done.stdout == b"ran\n", "{done:?}");
+    Ok(())
 }
 
 #[test]

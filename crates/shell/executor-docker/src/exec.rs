@@ -16,9 +16,10 @@ use futures_util::StreamExt;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
+use types::backup::PAUSE_DEFAULT;
 
-use crate::engine::{ApiVersion, Engine, is_not_found};
+use crate::engine::{ApiVersion, Engine, is_conflict, is_not_found};
 
 /// The maximum size of one read of the output.
 const READ_BYTES_MAX: usize = 32 * 1024;
@@ -28,6 +29,9 @@ const PID_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delay between requests for the process ID.
 const PID_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The delay between attempts to run a command in a paused container.
+const PAUSED_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A detach sequence that nobody types. Without one, the engine would use its default.
 pub(crate) const DETACH_KEYS: &str = "ctrl-^,ctrl-_,ctrl-^,ctrl-_,ctrl-^,ctrl-_,ctrl-^,ctrl-_";
@@ -61,14 +65,18 @@ pub(crate) async fn run(
 
     let refused = |error| engine.operation_error("cannot run a command", &error);
     let docker = engine.docker();
-    let id = docker.create_exec(&container, config).await.map_err(refused)?.id;
-    let options = StartExecOptions {
+    let deadline = Instant::now() + PAUSE_DEFAULT;
+    let create = || docker.create_exec(&container, config.clone());
+    let id = retry_while_paused(deadline, create).await.map_err(refused)?.id;
+
+    let options = || StartExecOptions {
         detach: !is_attached,
         // Use framing even with a terminal, whose raw output could be mistaken for a frame.
         tty: false,
         output_capacity: Some(READ_BYTES_MAX),
     };
-    let started = docker.start_exec(&id, Some(options)).await.map_err(refused)?;
+    let start = || docker.start_exec(&id, Some(options()));
+    let started = retry_while_paused(deadline, start).await.map_err(refused)?;
 
     let (running, channels) = RunningCommand::channel();
     let StartExecResults::Attached { output, input } = started else {
@@ -84,6 +92,26 @@ pub(crate) async fn run(
         session.relay(input, output, channels).await;
     });
     Ok(running)
+}
+
+/// Repeats a call that the engine refuses because the container is paused. A backup pauses it at
+/// moments that the caller cannot foresee.
+async fn retry_while_paused<T, F>(deadline: Instant, call: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    loop {
+        match call().await {
+            Err(error) if is_paused(&error) && Instant::now() < deadline => {}
+            result => return result,
+        }
+        sleep(PAUSED_RETRY_DELAY).await;
+    }
+}
+
+/// A container that is not running causes a conflict too, so only the text tells them apart.
+fn is_paused(error: &Error) -> bool {
+    is_conflict(error) && error.to_string().contains("is paused")
 }
 
 /// A running exec instance.
