@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::net::TcpListener;
+use std::time::Duration;
 
 use anyhow::Result;
 use integration::{Cluster, Faketime, program_or_skip};
@@ -136,6 +137,11 @@ fn failed_and_overdue_backups_are_delivered_even_if_the_clock_jumps() -> Result<
     ctl(&cluster, &format!("backup target add disk {}/store", cluster.dir().display()))?.ok()?;
     ctl(&cluster, "user add --role=viewer ci")?.ok()?;
     ctl(&cluster, "user token --expires=1d ci")?.ok()?;
+
+    // Those changes make a backup due. If it failed right at the jump, none would be overdue.
+    cluster.wait("a backup of the changes", Duration::from_secs(120), |cluster| {
+        ctl(cluster, "cluster backup --target disk")?.ok().map(Some)
+    })?;
 
     cluster.set_clock_offset(node, "-10m")?;
     inbox.wait(&cluster, "has jumped back")?;
