@@ -2,7 +2,7 @@
 
 use std::io::Write;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
@@ -74,11 +74,12 @@ fn exec_waits_for_a_short_pause_but_not_for_a_long_one() -> anyhow::Result<()> {
     let append = ["exec", "web", "sh", "-c", "echo ran >>/runs; cat /runs"];
     rig.docker(1, &["pause", container.trim()])?.ok()?;
 
+    let began = Instant::now();
     let refused = cluster.ctl(0, &append)?;
     ensure!(refused.code == 1 && refused.err.contains("is paused"), "{refused:?}");
+    ensure!(began.elapsed() >= Duration::from_secs(10), "it has not waited");
 
     let waiting = cluster.ctl_command(0, &append).stdout(Stdio::piped()).spawn()?;
-    std::thread::sleep(Duration::from_secs(2));
     rig.docker(1, &["unpause", container.trim()])?.ok()?;
 
     let done = waiting.wait_with_output()?;
