@@ -1,7 +1,7 @@
 //! Kept logs on real engines: rotation, floods, power cuts, damage, and their cost.
 
 use anyhow::{Result, ensure};
-use integration::{Cluster, Output};
+use integration::{Cluster, Engine, Output, rig_with_or_skip};
 
 use crate::support::{SOON, cluster, service};
 
@@ -67,10 +67,13 @@ fn every_line_is_kept_once_or_its_gap_is_marked() -> Result<()> {
     Ok(())
 }
 
+/// Docker 20.10 reports a torn line as an error. With Docker 28, the log ends without one.
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_damaged_log_ends_with_a_line_that_says_so() -> Result<()> {
-    let Some(cluster) = cluster(1, 1)? else { return Ok(()) };
+    let Some(rig) = rig_with_or_skip(&[Engine::System; 2])? else { return Ok(()) };
+    let mut cluster = Cluster::on_rig(rig)?;
+    cluster.form(1, 1)?;
     create(&cluster, "torn", "-d --log-driver=json-file", "seq 3; sleep 600")?;
     kept(&cluster, "torn", "3")?;
 
