@@ -134,13 +134,18 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         replication: stored.map(|stored| stored.replication.clone()).unwrap_or_default(),
     };
 
-    let reopened = volume_claims::reopened_claims(state, &inventory);
-    match stored {
-        Some(stored) if **stored == inventory => {}
-        Some(_) => crud::run(draft, Action::Update(inventory.into()))?,
-        None => crud::run(draft, Action::Create(inventory.into()))?,
+    // These rules compare the report with the stored one, so it is stored last.
+    for rule in [volume_claims::reopened_claims, volume_claims::claims_with_rejoined_copies] {
+        for claim in rule(draft.state(), &inventory) {
+            crud::run(draft, Action::Update(claim.into()))?;
+        }
     }
-    reopened.into_iter().try_for_each(|claim| crud::run(draft, Action::Update(claim.into())))
+
+    match draft.state().inventories().get(node) {
+        Some(stored) if **stored == inventory => Ok(()),
+        Some(_) => crud::run(draft, Action::Update(inventory.into())),
+        None => crud::run(draft, Action::Create(inventory.into())),
+    }
 }
 
 /// Returns the names of the nodes that report an almost full disk. Nodes that are down are omitted,

@@ -15,6 +15,7 @@
 //! claims. See `design/volumes.md`.
 
 mod keeper;
+mod rejoined;
 mod resumed;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use types::level::COPY_GENERATIONS;
 use types::{Claim, Inventory, Node, NodeId};
 
 pub use self::keeper::GenerationKeeper;
+pub use self::rejoined::claims_with_rejoined_copies;
 pub use self::resumed::reopened_claims;
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
@@ -141,6 +143,14 @@ pub fn obstacle(view: &State, claim: &Claim) -> Option<Obstacle> {
         return Some(Obstacle::Superseded(node));
     }
     awaited_node(view, claim).map(Obstacle::Unconfirmed)
+}
+
+/// Returns the node whose copy supersedes the claimed one. A new generation would outrank it.
+pub fn superseding_node(view: &State, claim: &Claim) -> Option<NodeId> {
+    match obstacle(view, claim)? {
+        Obstacle::Superseded(node) => Some(node),
+        Obstacle::Unconfirmed(_) => None,
+    }
 }
 
 /// Returns why a task must not start on the claimed copy. `stored` is the record that the claim's

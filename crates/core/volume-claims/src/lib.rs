@@ -52,8 +52,9 @@ pub use fence::{
     blocks_successor, must_exist, pinned_volume, required_image_volumes, stopping_writer,
 };
 pub use generations::{
-    Data, GenerationKeeper, Obstacle, has_rejoined_with_copy, is_current_copy, is_report_due,
-    next_generation, obstacle, pinned_generation, record_updates, reopened_claims, start_obstacle,
+    Data, GenerationKeeper, Obstacle, claims_with_rejoined_copies, has_rejoined_with_copy,
+    is_current_copy, is_report_due, next_generation, obstacle, pinned_generation, record_updates,
+    reopened_claims, start_obstacle, superseding_node,
 };
 pub use groups::{Group, Groups, single_namespace};
 pub use image::{has_image_volumes, is_awaited, may_have_claims, needs_first_claim};

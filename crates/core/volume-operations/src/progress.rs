@@ -1,11 +1,10 @@
 //! Handles progress reports from nodes and cancellations from operators.
 
 use cluster_state::{Action, State};
-use types::claim::AbandonedCopy;
 use types::operation::{OperationOutcome, Phase};
 use types::{Claim, ClaimId, Entropy, NodeId, Operation, Refusal};
 
-use crate::generations::after_restore;
+use crate::generations::{abandoned_copies, after_restore};
 use crate::snapshots::{self, Part};
 use crate::{architectures, data_history, restored_images, setbacks};
 
@@ -107,22 +106,6 @@ fn claim_restored(view: &State, operation: &Operation, entropy: &mut dyn Entropy
             Action::Create(new.into())
         }
     }
-}
-
-/// Returns the copies on other nodes that may have newer writes than the backups that replaced
-/// them, in this restore or in an earlier one.
-fn abandoned_copies(view: &State, claim: &Claim, restore: &Operation) -> Vec<AbandonedCopy> {
-    let mut copies = claim.abandoned.clone();
-    copies.retain(|copy| copy.node != restore.node && view.nodes().contains(copy.node));
-
-    if claim.node != restore.node
-        && view.feature_level() >= types::level::WRITERS
-        && let Some(backup) = restore.outcome.snapshots.first()
-    {
-        copies.retain(|copy| copy.node != claim.node);
-        copies.push(AbandonedCopy { node: claim.node, backup_time: backup.time });
-    }
-    copies
 }
 
 /// The action that cancels an operation, or removes a finished local snapshot.

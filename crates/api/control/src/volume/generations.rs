@@ -230,7 +230,7 @@ fn remedy(state: &State, claim: &Claim, obstacle: Obstacle) -> String {
 /// that copy, and start the tasks on the other one.
 pub(super) fn check_node_removal(state: &State, node: NodeId) -> Result<()> {
     let has_candidate = |claim: &Claim| {
-        matches!(volume_claims::obstacle(state, claim), Some(Obstacle::Superseded(_)))
+        volume_claims::superseding_node(state, claim).is_some()
             && is_current_copy(state, claim, node) == Some(true)
             && may_have_volume(state, node, &claim.volume)
     };
@@ -249,7 +249,9 @@ pub(super) fn check_node_removal(state: &State, node: NodeId) -> Result<()> {
             claim.volume
         ),
         &format!(
-            "to give that data up, run {} first, or use --force",
+            "to keep that data, run {} and move the volume; to give it up, run {} first, or use \
+             --force",
+            pin(state, claim, node),
             pin(state, claim, claim.node)
         ),
     )
@@ -276,16 +278,20 @@ pub(super) fn problem(state: &State, claim: &Claim) -> Option<pb::VolumeProblem>
     })
 }
 
-/// Reports the superseded copies that were written to after the backups that have replaced them.
+/// Reports the superseded copies with writes that the current one lacks.
 pub(super) fn newer_writes(state: &State, claim: &Claim) -> Option<pb::VolumeProblem> {
     let describe = |copy: &AbandonedCopy| {
         let written_at = newer_write(state, claim, copy)?;
+        let cause = if copy.has_diverged() {
+            "the current copy may lack those writes".to_owned()
+        } else {
+            format!("the volume was restored from a backup of {}", copy.backup_time)
+        };
         Some(format!(
             "the superseded copy of volume {:?} on node {} was written to until {written_at}, \
-             but the volume was restored from a backup of {}",
+             but {cause}",
             claim.volume,
-            state.node_name(copy.node),
-            copy.backup_time
+            state.node_name(copy.node)
         ))
     };
     let descriptions: Vec<_> = claim.abandoned.iter().filter_map(describe).collect();

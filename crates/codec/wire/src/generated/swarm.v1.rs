@@ -1591,12 +1591,12 @@ pub struct WriterRecord {
     #[prost(bool, tag = "5")]
     pub has_run: bool,
 }
-/// The copy that a restore has left on another node.
+/// A superseded copy that may have writes of its own.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AbandonedCopyRecord {
     #[prost(bytes = "bytes", tag = "1")]
     pub node_id: ::prost::bytes::Bytes,
-    /// The time of the backup that has replaced it.
+    /// The time of the backup that has replaced it; 0 if the volume may lack any of its writes.
     #[prost(fixed64, tag = "2")]
     pub backup_time_ns: u64,
 }

@@ -112,13 +112,27 @@ pub struct Claim {
     pub history: DataHistory,
 }
 
-/// A copy that a backup has replaced while its node was unreachable, and may have kept running.
+/// A superseded copy that may have writes of its own, as when a backup has replaced it while its
+/// node was unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AbandonedCopy {
     /// The node that has the copy.
     pub node: NodeId,
-    /// The time of the backup. Later writes to the copy are not in the volume.
+    /// The time of the backup. Later writes to the copy are not in the volume. It is zero for a
+    /// [diverged](Self::diverged) copy.
     pub backup_time: Timestamp,
+}
+
+impl AbandonedCopy {
+    /// Returns a copy that has been in use apart from the current one since an unknown time.
+    pub fn diverged(node: NodeId) -> Self {
+        Self { node, backup_time: Timestamp::ZERO }
+    }
+
+    /// Whether any write to the copy may be missing from the volume.
+    pub fn has_diverged(&self) -> bool {
+        self.backup_time == Timestamp::ZERO
+    }
 }
 
 /// Service label: a JSON object that maps the bind sources of a compose file, such as `~/db`, to

@@ -21,7 +21,7 @@ pub(super) fn epoch_to_record(view: &State, claim: &Claim) -> u64 {
 
 /// Whether only an operator may give up a resumed copy. The replication group decides for a
 /// replicated volume.
-fn needs_operator(view: &State, claim: &Claim) -> bool {
+pub(super) fn needs_operator(view: &State, claim: &Claim) -> bool {
     is_protected(view, claim) && view.replication_group_of(&claim.volume).is_none()
 }
 

@@ -109,6 +109,20 @@ fn every_failure_in_every_phase_leaves_the_claim_where_it_was() {
 }
 
 #[test]
+fn the_commit_of_a_move_does_not_outrank_a_newer_copy() {
+    let mut world = World::new(&[], false);
+    let id = world.move_to(Some(3)).unwrap();
+    world.advance_to(id, Phase::Swapping);
+
+    world.report_copy(1, 7, 1);
+    world.reports(id, &[Phase::Done]);
+
+    assert_eq!((world.get(id).phase, world.home()), (Phase::Failed, node(2)));
+    let claim = world.state.claim("data", 1).unwrap();
+    assert_eq!(volume_claims::superseding_node(&world.state, claim), Some(node(1)));
+}
+
+#[test]
 fn neither_a_move_nor_a_restore_goes_to_a_node_that_the_constraints_exclude() {
     let mut world = World::new(&[], false);
     assert!(world.move_to(Some(2)).unwrap_err().cause.contains("already"));

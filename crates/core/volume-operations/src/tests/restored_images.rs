@@ -73,6 +73,42 @@ fn only_a_restore_on_another_node_leaves_a_copy_that_may_have_newer_writes() {
 }
 
 #[test]
+fn a_restore_remembers_the_copy_of_a_machine_that_has_joined_again() {
+    let mut world = World::new(&[], false);
+    let generation = world.state.claim("data", 1).unwrap().generation.number;
+    world.report_copy(1, generation, 2);
+
+    restore_backup(&mut world, 3, Vec::new());
+
+    let left = [2, 1].map(|number| AbandonedCopy { node: node(number), backup_time: BACKUP_TIME });
+    assert_eq!(world.state.claim("data", 1).unwrap().abandoned, left);
+}
+
+#[test]
+fn a_restore_remembers_the_copies_among_which_the_operator_has_not_chosen() {
+    let older = AbandonedCopy { node: node(2), backup_time: BACKUP_TIME };
+    let [newer, resumed] = [1, 2].map(|number| AbandonedCopy::diverged(node(number)));
+
+    // In the second epoch, the claimed copy was resumed after a recovery.
+    for (epoch, on, expected) in [
+        (1, 2, vec![newer]),
+        (1, 3, vec![older, newer]),
+        (2, 3, vec![resumed, newer]),
+        (2, 1, vec![resumed]),
+    ] {
+        let mut world = World::new(&[], false);
+        let mut claim = Claim::clone(world.state.claim("data", 1).unwrap());
+        claim.generation.epoch = epoch;
+        world.write(vec![Action::Update(claim.into())]);
+        world.report_copy(1, 7, 1);
+
+        restore_backup(&mut world, on, Vec::new());
+
+        assert_eq!(world.state.claim("data", 1).unwrap().abandoned, expected, "{epoch}, {on}");
+    }
+}
+
+#[test]
 fn a_second_restore_remembers_the_copy_of_the_first_unless_it_replaces_that() {
     let first = AbandonedCopy { node: node(1), backup_time: Timestamp(3) };
     let second = AbandonedCopy { node: node(2), backup_time: BACKUP_TIME };

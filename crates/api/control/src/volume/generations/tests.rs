@@ -15,6 +15,9 @@ use crate::volume::{check_node_removal, deletion, report};
 const RESUMED: u128 = 1;
 const CLAIMED: u128 = 2;
 
+/// The ID of the machine of `RESUMED` after it has joined again.
+const REJOINED: u128 = 3;
+
 /// The epoch that the first recovery begins.
 const SECOND_EPOCH: u64 = 2;
 
@@ -108,7 +111,10 @@ fn the_node_of_the_other_copy_is_not_removed_before_a_pin() {
     };
     let mut draft = open_choice();
     let refusal = check(&draft).unwrap_err().to_string();
-    assert!(refusal.contains("swarmctl volume pin db") && refusal.contains("--force"), "{refusal}");
+    for node in [RESUMED, CLAIMED] {
+        assert!(refusal.contains(&pin(draft.state(), &claim(&draft), node_id(node))), "{refusal}");
+    }
+    assert!(refusal.contains("--force"), "{refusal}");
 
     keep_claimed_copy(&mut draft);
     check(&draft).unwrap();
@@ -123,4 +129,57 @@ fn the_deletion_of_the_claimed_copy_does_not_supersede_the_other() {
     deletion::report(&mut draft, node, &request, &mut SeededEntropy::new(1)).unwrap();
 
     assert!(is_choice_open(&draft));
+}
+
+/// Lets the machine of `RESUMED` join again, store the answer to its first report, and report a
+/// write to its copy. Returns the warning about that write.
+fn rejoin(draft: &mut Draft, resumed_in: u64, written_at: Timestamp) -> Option<String> {
+    let node = node_id(REJOINED);
+    crud::run(draft, Action::Create(Node::new(node, NodeSpec::default()).into())).unwrap();
+
+    let (holder, origin) = (node_id(RESUMED), claim(draft).origin());
+    let record = CopyRecord { generation: 1, holder, is_current: true, origin, resumed_in };
+    let records = CopyRecords::from([(("db".to_owned(), FIRST_COPY), record)]);
+    let mut request = pb::ReportVolumesRequest {
+        local: vec!["db".to_owned()],
+        copies: encode_records(draft.state(), &records).into_iter().collect(),
+        ..pb::ReportVolumesRequest::default()
+    };
+    report(draft, node, request.clone()).unwrap();
+
+    request.copies = vec![record_updates(draft.state(), node).copies.unwrap()];
+    request.last_writes = vec![pb::LastWrite { volume: "db".to_owned(), time_ns: written_at.0 }];
+    report(draft, node, request).unwrap();
+
+    assert_eq!(obstacle(draft.state(), &claim(draft)), None, "the tasks keep running");
+    newer_writes(draft.state(), &claim(draft)).map(|problem| problem.message)
+}
+
+#[test]
+fn a_resumed_copy_that_returns_under_a_new_id_is_reported_until_a_pin() {
+    let mut draft = confirmed_claim();
+    let warning = rejoin(&mut draft, SECOND_EPOCH, Timestamp(5)).unwrap();
+    assert!(warning.ends_with("the current copy may lack those writes"), "{warning}");
+
+    keep_claimed_copy(&mut draft);
+    assert_eq!(newer_writes(draft.state(), &claim(&draft)), None);
+}
+
+#[test]
+fn an_unused_copy_that_returns_under_a_new_id_is_not_reported() {
+    assert_eq!(rejoin(&mut confirmed_claim(), 0, Timestamp(5)), None);
+}
+
+#[test]
+fn a_copy_that_a_backup_has_replaced_is_reported_under_a_new_id_if_it_has_later_writes() {
+    let backup_time = Timestamp(1_000);
+    for (written_at, is_reported) in [(backup_time, false), (Timestamp(1_001), true)] {
+        let mut draft = confirmed_claim();
+        let mut restored = claim(&draft);
+        restored.abandoned.push(AbandonedCopy { node: node_id(RESUMED), backup_time });
+        crud::run(&mut draft, Action::Update(restored.into())).unwrap();
+
+        let warning = rejoin(&mut draft, 0, written_at);
+        assert_eq!(warning.is_some_and(|text| text.contains("from a backup")), is_reported);
+    }
 }
