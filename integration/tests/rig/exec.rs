@@ -89,6 +89,33 @@ fn exec_waits_for_a_short_pause_but_not_for_a_long_one() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
+fn a_command_does_not_start_after_its_wait_for_a_pause_was_interrupted() -> anyhow::Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    sleepers(&cluster, 0, "web", 1)?;
+    sleepers(&cluster, 0, "other", 1)?;
+    let rig = cluster.rig()?;
+    let container = rig.docker(1, &["ps", "-qf", "name=^web"])?.ok()?;
+    rig.docker(1, &["pause", container.trim()])?.ok()?;
+
+    // A command in the other service takes the same way, so it shows that time enough has passed.
+    let pass_time = || cluster.ctl(0, &["exec", "other", "sleep", "1"])?.ok();
+    let mut waiting = cluster.ctl_command(0, &["exec", "web", "touch", "/ran"]).spawn()?;
+    pass_time()?;
+    waiting.kill()?;
+    ensure!(waiting.wait()?.code().is_none(), "it has not waited");
+    pass_time()?;
+
+    rig.docker(1, &["unpause", container.trim()])?.ok()?;
+    pass_time()?;
+    let found = cluster.ctl(0, &["exec", "web", "ls", "/"])?.ok()?;
+    ensure!(!found.lines().any(|name| name == "ran"), "the interrupted command has run");
+    Ok(())
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn output_in_many_small_pieces_survives_a_reader_that_pauses() -> anyhow::Result<()> {
     const LINES: usize = 30_000;
     let Some(cluster) = cluster(1, 0)? else {

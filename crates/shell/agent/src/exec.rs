@@ -29,6 +29,8 @@ use crate::limits::{COMMAND_QUEUE_MAX, COMMANDS_MAX};
 use crate::reopen::keep_open;
 use crate::stream_pool::StreamPool;
 
+const UNWANTED: &str = "nobody wants the command any more";
+
 /// Measures this node for `swarmctl doctor`.
 pub trait Examiner: Send + Sync {
     /// Runs the checks, within a few seconds. Failed measurements are part of the result.
@@ -83,7 +85,11 @@ impl ExecServer {
         let mut inputs = client.serve(ReceiverStream::new(queue)).await?.into_inner();
 
         let started = match inputs.message().await?.and_then(|message| message.input) {
-            Some(Input::Command(requested)) => self.start(requested).await,
+            Some(Input::Command(requested)) => tokio::select! {
+                started = self.start(requested) => started,
+                // The start may wait for a paused container.
+                () = replies.closed() => return Err(Status::cancelled(UNWANTED)),
+            },
             Some(Input::Request(requested)) => self.forward(requested).await,
             Some(Input::Attach(requested)) => self.attach(requested).await,
             Some(Input::Connect(requested)) => self.connect(requested).await,
@@ -201,7 +207,7 @@ async fn relay(
                 return std::future::pending().await;
             }
         }
-        Err(Status::cancelled("nobody wants the command any more"))
+        Err(Status::cancelled(UNWANTED))
     };
 
     let relay_output = async {

@@ -12,7 +12,7 @@ use executor::{
     CommandChannels, CommandInput, CommandOutput, ExecCommand, ExecError, Output, RunningCommand,
     TerminalSize,
 };
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use types::backup::PAUSE_DEFAULT;
 
 use crate::engine::{ApiVersion, Engine, is_conflict, is_not_found};
+use crate::lifecycle::shielded;
 
 /// The maximum size of one read of the output.
 const READ_BYTES_MAX: usize = 32 * 1024;
@@ -39,12 +40,31 @@ pub(crate) const DETACH_KEYS: &str = "ctrl-^,ctrl-_,ctrl-^,ctrl-_,ctrl-^,ctrl-_,
 /// The first API version that accepts the initial terminal size.
 const SIZE_API: ApiVersion = ApiVersion(1, 42);
 
-/// Runs a command in a container.
+/// Runs a command in a container. It waits for one that is paused, because a backup pauses it at
+/// moments that the caller cannot foresee.
 pub(crate) async fn run(
+    engine: &Engine,
+    container: &str,
+    command: &ExecCommand,
+) -> Result<RunningCommand, ExecError> {
+    let deadline = Instant::now() + PAUSE_DEFAULT;
+    loop {
+        // An attempt outlasts a caller that leaves, to hang up on the command. The wait does not.
+        let attempt = start(engine.clone(), container.to_owned(), command.clone());
+        match shielded(attempt.map(Ok)).await? {
+            Ok(running) => return Ok(running),
+            Err(error) if is_paused(&error) && Instant::now() < deadline => {}
+            Err(error) => return Err(engine.operation_error("cannot run a command", &error)),
+        }
+        sleep(PAUSED_RETRY_DELAY).await;
+    }
+}
+
+async fn start(
     engine: Engine,
     container: String,
     command: ExecCommand,
-) -> Result<RunningCommand, ExecError> {
+) -> Result<RunningCommand, Error> {
     let is_tty = command.terminal.is_some();
     let is_attached = !command.is_detached;
     let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
@@ -63,20 +83,16 @@ pub(crate) async fn run(
         working_dir: non_empty(command.dir),
     };
 
-    let refused = |error| engine.operation_error("cannot run a command", &error);
     let docker = engine.docker();
-    let deadline = Instant::now() + PAUSE_DEFAULT;
-    let create = || docker.create_exec(&container, config.clone());
-    let id = retry_while_paused(deadline, create).await.map_err(refused)?.id;
+    let id = docker.create_exec(&container, config).await?.id;
 
-    let options = || StartExecOptions {
+    let options = StartExecOptions {
         detach: !is_attached,
         // Use framing even with a terminal, whose raw output could be mistaken for a frame.
         tty: false,
         output_capacity: Some(READ_BYTES_MAX),
     };
-    let start = || docker.start_exec(&id, Some(options()));
-    let started = retry_while_paused(deadline, start).await.map_err(refused)?;
+    let started = docker.start_exec(&id, Some(options)).await?;
 
     let (running, channels) = RunningCommand::channel();
     let StartExecResults::Attached { output, input } = started else {
@@ -92,21 +108,6 @@ pub(crate) async fn run(
         session.relay(input, output, channels).await;
     });
     Ok(running)
-}
-
-/// Repeats a call that the engine refuses because the container is paused. A backup pauses it at
-/// moments that the caller cannot foresee.
-async fn retry_while_paused<T, F>(deadline: Instant, call: impl Fn() -> F) -> Result<T, Error>
-where
-    F: Future<Output = Result<T, Error>>,
-{
-    loop {
-        match call().await {
-            Err(error) if is_paused(&error) && Instant::now() < deadline => {}
-            result => return result,
-        }
-        sleep(PAUSED_RETRY_DELAY).await;
-    }
 }
 
 /// A container that is not running causes a conflict too, so only the text tells them apart.

@@ -713,7 +713,7 @@ impl Lifecycle {
             Phase::Ended { exit, .. } => return Err(ExecError::Exited(exit)),
             _ => {}
         }
-        shielded(exec::run(self.engine.clone(), id, command)).await
+        exec::run(&self.engine, &id, &command).await
     }
 
     pub(crate) async fn request(
@@ -765,7 +765,7 @@ impl Lifecycle {
 }
 
 /// Runs a future to its end even if the caller is dropped.
-async fn shielded<T: Send + 'static>(
+pub(crate) async fn shielded<T: Send + 'static>(
     future: impl Future<Output = Result<T, ExecError>> + Send + 'static,
 ) -> Result<T, ExecError> {
     match tokio::spawn(future).await {
