@@ -101,7 +101,7 @@ fn a_command_does_not_start_after_its_wait_for_a_pause_was_interrupted() -> anyh
 
     // A command in the other service takes the same way, so it shows that time enough has passed.
     let pass_time = || cluster.ctl(0, &["exec", "other", "sleep", "1"])?.ok();
-    let mut waiting = cluster.ctl_command(0, &["exec", "web", "touch", "/ran"]).spawn()?;
+    let mut waiting = cluster.ctl_command(0, &["exec", "web", "echo", "interrupted"]).spawn()?;
     pass_time()?;
     waiting.kill()?;
     ensure!(waiting.wait()?.code().is_none(), "it has not waited");
@@ -109,8 +109,12 @@ fn a_command_does_not_start_after_its_wait_for_a_pause_was_interrupted() -> anyh
 
     rig.docker(1, &["unpause", container.trim()])?.ok()?;
     pass_time()?;
-    let found = cluster.ctl(0, &["exec", "web", "ls", "/"])?.ok()?;
-    ensure!(!found.lines().any(|name| name == "ran"), "the interrupted command has run");
+    cluster.ctl(0, &["exec", "web", "echo", "wanted"])?.ok()?;
+
+    // The node would hang up on the command at once, so only the engine would know that it ran.
+    // The end of the period lies ahead, because the client rounds it down to a second.
+    let events = rig.docker(1, &["events", "--since=1h", "--until=-2s"])?.ok()?;
+    ensure!(events.contains("echo wanted") && !events.contains("echo interrupted"), "{events}");
     Ok(())
 }
 
