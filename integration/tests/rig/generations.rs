@@ -217,6 +217,37 @@ fn the_data_of_a_node_that_joined_again_is_current_and_the_hint_pins_it() -> Res
 }
 
 #[test]
+#[ignore = "soak: restores a volume, and its former machine joins again"]
+fn writes_that_a_restore_left_behind_are_reported_when_their_machine_joins_again() -> Result<()> {
+    let (Some(_), Some(mut cluster)) = (program_or_skip("restic")?, cluster(1, 1)?) else {
+        return Ok(());
+    };
+    add_target(&cluster, 0, "--cluster-state=false")?.ok()?;
+    let mount = format!("{MOUNT},volume-label=swarm.volume.backup.to=disk");
+    database(&cluster, &mount, &COUNTS_STARTS)?;
+    cluster
+        .wait("a backup", SLOW, |cluster| ctl(cluster, 0, "volume backup data")?.ok().map(Some))?;
+
+    cluster.stop(1)?;
+    wait_listed(&cluster, 0, "volume ls", "node unavailable")?;
+    on_copy(&cluster, 2, "echo late >> /data/rows")?;
+    ctl(&cluster, 0, "volume restore data --node n1 --abandon n2")?.ok()?;
+    wait_starts(&cluster, 1, 2)?;
+    ctl(&cluster, 0, "node rm n2")?.ok()?;
+
+    cluster.swarmd(1, &["leave"])?.ok()?;
+    let (token, seed) = (cluster.token(0, Role::Worker)?, cluster.node(0).endpoint());
+    cluster.start(1, &["join", "--token", &token, &seed])?;
+    cluster.ready(1)?;
+    let warning = wait_warning(&cluster, "volume ls", "on node n2 was written to until")?;
+
+    follow(&cluster, 0, &warning)?;
+    assert_eq!(ctl(&cluster, 0, "volume ls")?.err, "");
+    assert_eq!(on_copy(&cluster, 2, "cat /data/rows")?, "row\nlate");
+    wait_starts(&cluster, 1, 2)
+}
+
+#[test]
 #[ignore = "soak: waits for several scheduled backups"]
 fn backups_of_an_empty_copy_neither_displace_the_data_nor_replace_it() -> Result<()> {
     let (Some(_), Some(cluster)) = (program_or_skip("restic")?, cluster(1, 1)?) else {
