@@ -228,7 +228,7 @@ fn writes_that_a_restore_left_behind_are_reported_when_their_machine_joins_again
     cluster
         .wait("a backup", SLOW, |cluster| ctl(cluster, 0, "volume backup data")?.ok().map(Some))?;
 
-    cluster.stop(1)?;
+    cluster.kill(1)?;
     wait_listed(&cluster, 0, "volume ls", "node unavailable")?;
     on_copy(&cluster, 2, "echo late >> /data/rows")?;
     ctl(&cluster, 0, "volume restore data --node n1 --abandon n2")?.ok()?;
