@@ -12,6 +12,10 @@ use volume_claims::{
 
 use crate::request::Result;
 
+/// Maximum number of abandoned copies that a restore keeps. The machine of a removed node may join
+/// again at any time, so nothing else limits them.
+pub(crate) const ABANDONED_COPIES_MAX: usize = 64;
+
 /// Refuses to read a copy that may be superseded. Its backup or its move would look like the newest
 /// data.
 pub(crate) fn check_current(view: &State, claim: &Claim) -> Result<()> {
@@ -49,7 +53,7 @@ pub(crate) fn abandoned_copies(
     restore: &Operation,
 ) -> Vec<AbandonedCopy> {
     let mut copies = claim.abandoned.clone();
-    copies.retain(|copy| copy.node != restore.node && view.nodes().contains(copy.node));
+    copies.retain(|copy| copy.node != restore.node);
     if view.feature_level() < types::level::WRITERS {
         return copies;
     }
@@ -65,7 +69,7 @@ pub(crate) fn abandoned_copies(
         copies.retain(|earlier| earlier.node != copy.node);
         copies.push(copy);
     }
-    copies
+    copies.split_off(copies.len().saturating_sub(ABANDONED_COPIES_MAX))
 }
 
 /// Returns the claim's node, and the ID under which its machine may have joined again.

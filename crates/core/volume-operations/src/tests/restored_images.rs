@@ -8,6 +8,7 @@ use types::release::{Origin, Policy, Release, ReleaseState};
 use types::writer::{ServiceImage, last_images};
 
 use super::*;
+use crate::generations::ABANDONED_COPIES_MAX;
 
 const BACKUP_TIME: Timestamp = Timestamp(7);
 
@@ -106,6 +107,21 @@ fn a_restore_remembers_the_copies_among_which_the_operator_has_not_chosen() {
 
         assert_eq!(world.state.claim("data", 1).unwrap().abandoned, expected, "{epoch}, {on}");
     }
+}
+
+#[test]
+fn a_restore_remembers_the_copies_of_removed_nodes_up_to_a_limit() {
+    let of_removed_node = |number| AbandonedCopy { node: node(number), backup_time: Timestamp(3) };
+    let earlier: Vec<_> = (100..).take(ABANDONED_COPIES_MAX).map(of_removed_node).collect();
+    let mut world = World::new(&[], false);
+    let claim = Claim::clone(world.state.claim("data", 1).unwrap());
+    world.write(vec![Action::Update(Claim { abandoned: earlier.clone(), ..claim }.into())]);
+
+    restore_backup(&mut world, 3, Vec::new());
+
+    let newest = AbandonedCopy { node: node(2), backup_time: BACKUP_TIME };
+    let expected = [&earlier[1..], &[newest]].concat();
+    assert_eq!(world.state.claim("data", 1).unwrap().abandoned, expected);
 }
 
 #[test]
