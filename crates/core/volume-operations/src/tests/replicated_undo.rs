@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use types::claim::AbandonedCopy;
 use types::id::{ReleaseId, ReplicationGroupId};
 use types::local_snapshot::LocalSnapshot;
 use types::replication::{
@@ -125,4 +126,35 @@ fn a_newer_copy_that_appears_meanwhile_ends_an_undo() {
 
     let why = crate::snapshots::restore::failure_reason(&world.state, &restore).unwrap();
     assert!(why.contains("superseded"), "{why}");
+}
+
+#[test]
+fn an_undo_remembers_a_late_rival_outside_the_cluster_unless_the_volume_is_replicated() {
+    let stranger = node(9);
+    let remembered = vec![AbandonedCopy::diverged(stranger)];
+    for (mut world, expected) in
+        [(World::new(&[], false), remembered), (replicated_world(GroupPhase::Paired), Vec::new())]
+    {
+        let undo = Operation { phase: Phase::Swapping, ..plan_undo(&mut world, node(2)).unwrap() };
+
+        // Node 1 has heard of a newer copy on a node that the cluster state does not know.
+        let origin = world.state.claim("data", 1).unwrap().origin();
+        let record = CopyRecord {
+            generation: 7,
+            holder: stranger,
+            is_current: false,
+            origin,
+            resumed_in: 0,
+        };
+        let mut inventory = Inventory::clone(world.state.inventories().get(node(1)).unwrap());
+        inventory.generations.records.insert(("data".to_owned(), 1), record);
+        world.write(vec![Action::Update(inventory.into())]);
+
+        let done = (Phase::Done, OperationOutcome::default());
+        let actions = report(&world.state.clone(), (&undo, node(2)), done, &mut world.entropy);
+        let Some(Action::Update(cluster_state::Object::Claim(claim))) = actions.first() else {
+            panic!("expected the restored claim: {actions:?}");
+        };
+        assert_eq!(claim.abandoned, expected);
+    }
 }
