@@ -106,7 +106,7 @@ pub struct Claim {
     pub generation: Generation,
     /// The images that have started on this data, oldest first.
     pub writers: Vec<Writer>,
-    /// The copies that restores have left on other nodes, at most one for each node.
+    /// The superseded copies that may have writes of their own, at most one for each node.
     pub abandoned: Vec<AbandonedCopy>,
     /// The last restore of the data, and whether it has gone backwards.
     pub history: DataHistory,
