@@ -139,15 +139,18 @@ stage_data() {
     done
     ctl service rm web
     ctl ingress enable
+
+    # The machines share no directory, so only the manager, which sets up the target, can use it.
+    ctl node update --availability pause m2
     ctl service create -q --name notes --mount source=data,target=/data --route notes.internal:80 \
         --no-resolve-image --stop-signal KILL busybox:latest /busybox sh -c \
         '[ -e /data/born ] || /busybox hostname >/data/born; exec /busybox httpd -f -h /'
     eventually outside "${site[@]}" -o "$dir/born"
     ctl backup target add disk /srv/backups >/dev/null
     ctl volume backup data
-    local to=m2
-    [[ $(ctl volume ls) != *m2* ]] || to=m1
-    ctl volume move data "$to"
+
+    ctl node update --availability active m2
+    ctl volume move data m2
     eventually outside "${site[@]}" -o "$dir/moved"
     cmp "$dir/born" "$dir/moved"
 }
