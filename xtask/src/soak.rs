@@ -126,6 +126,9 @@ fn prepare(
         job.name.contains(&options.filter) && options.is_due(job.area, status)
     });
     plan::sort_by_urgency(&mut jobs, record);
+    for job in &mut jobs {
+        job.choose_seeds(record);
+    }
 
     let builds: BTreeSet<_> = jobs.iter().flat_map(|job| job.area.builds).collect();
     builds.into_iter().try_for_each(|line| checkout.build(line))?;
@@ -205,7 +208,8 @@ fn run_job(
     }
 
     if let Some(sources) = sources.clone() {
-        let entry = Entry { passed, took, stamp: stamp.clone(), sources, missed_targets };
+        let (stamp, first_seed) = (stamp.clone(), job.first_seed);
+        let entry = Entry { passed, took, stamp, sources, missed_targets, first_seed };
         let mut record = record.lock().unwrap_or_else(PoisonError::into_inner);
         record.set_result(job.area.name, &job.name, entry);
         record.save()?;

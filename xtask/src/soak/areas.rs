@@ -92,7 +92,7 @@ pub(super) enum Step {
     Measure(&'static str),
     /// A cargo command that must succeed.
     Cargo(&'static str),
-    /// A run of the simulator, which gets a first seed that no earlier soak had.
+    /// A run of the simulator, which gets a first seed that no earlier soak has passed with.
     FreshSeeds(&'static str),
     /// A script of the repository with its options, which also gets the directory of the programs.
     Script(&'static str),

@@ -11,6 +11,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use super::areas::{self, Area, Step};
+use super::record::Record;
 use super::suites::{Suite, Test};
 use super::supervisor;
 use crate::workspace::{cargo, root, target_dir};
@@ -30,6 +31,8 @@ pub(super) struct Job {
     step: Step,
     /// The test, if the step runs tests.
     test: Option<SuiteTest>,
+    /// The first seed, once [`Self::choose_seeds`] has chosen one.
+    pub(super) first_seed: Option<u64>,
 }
 
 struct SuiteTest {
@@ -60,7 +63,7 @@ pub(super) fn of_area(area: &'static Area, suites: &[Suite]) -> anyhow::Result<V
     let mut jobs = Vec::new();
     for &step in area.steps {
         if let Some(line) = step.command_line() {
-            jobs.push(Job { area, name: format!("$ {line}"), step, test: None });
+            jobs.push(Job { area, name: format!("$ {line}"), step, test: None, first_seed: None });
             continue;
         }
 
@@ -88,7 +91,7 @@ fn test_job(area: &'static Area, step: Step, suite: &Suite, test: &Test) -> Opti
     }
 
     let test = SuiteTest { suite: suite.without_tests(), name: test.name.clone() };
-    Some(Job { area, name, step, test: Some(test) })
+    Some(Job { area, name, step, test: Some(test), first_seed: None })
 }
 
 impl Job {
@@ -97,6 +100,18 @@ impl Job {
         let words = self.name.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
         logs.join(self.area.name).join(words.join("-") + ".log")
+    }
+
+    /// Gives a run of the simulator fresh seeds, or those of its last run if that failed. Other
+    /// seeds would probably pass, and hide the failure.
+    pub(super) fn choose_seeds(&mut self, record: &Record) {
+        if !matches!(self.step, Step::FreshSeeds(_)) {
+            return;
+        }
+
+        let failure = record.result(self.area.name, &self.name).filter(|entry| !entry.passed);
+        let failed_seed = failure.and_then(|entry| entry.first_seed);
+        self.first_seed = Some(failed_seed.unwrap_or_else(areas::fresh_seed));
     }
 
     /// Runs the job, and fails if it does.
@@ -137,11 +152,12 @@ impl Job {
             Step::Script(_) | Step::PlainScript(_) => program_in(&root(), line),
             _ => program_in(&target_dir(), line),
         };
-        match self.step {
-            Step::Script(_) => command.arg(self.area.programs()),
-            Step::FreshSeeds(_) => command.arg("--seed").arg(areas::fresh_seed().to_string()),
-            _ => &mut command,
-        };
+        if let Step::Script(_) = self.step {
+            command.arg(self.area.programs());
+        }
+        if let Some(seed) = self.first_seed {
+            command.arg("--seed").arg(seed.to_string());
+        }
         command
     }
 }
@@ -222,10 +238,41 @@ mod tests {
     }
 
     #[test]
+    fn fresh_seeds_are_repeated_until_they_pass() {
+        let seeds_after = |result: &str| -> Vec<String> {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("record.txt");
+            let job = "$ sim/swarm-sim --seeds 100 --ticks 10000";
+            let entry =
+                format!("{result} 0:37 2027-01-02 35134313 {job}  #b/c\n  first seed: 1700");
+            fs::write(&path, format!("[sim] 0 of 1 passed in 0:37  #a\n{entry}\n")).unwrap();
+            let record = Record::load(path).unwrap();
+
+            let mut jobs = of_area(named("sim").unwrap(), &[]).unwrap();
+            jobs.retain(|job| !job.name.contains("--twice"));
+            let seed_of = |mut job: Job| {
+                job.choose_seeds(&record);
+                let command = job.command();
+                let seed = command.get_args().skip_while(|word| *word != "--seed").nth(1)?;
+                Some(seed.to_str()?.to_owned())
+            };
+            jobs.into_iter().filter_map(seed_of).collect()
+        };
+
+        let [repeated, other] = seeds_after("FAILED").try_into().unwrap();
+        assert_eq!(repeated, "1700");
+        assert_ne!(other, "1700");
+
+        let [fresh, _] = seeds_after("passed").try_into().unwrap();
+        assert_ne!(fresh, "1700");
+    }
+
+    #[test]
     fn only_a_measurement_may_end_with_the_code_for_missed_targets() {
         let dir = tempfile::tempdir().unwrap();
         let passes = |step| {
-            let job = Job { area: &AREAS[0], name: String::new(), step, test: None };
+            let job =
+                Job { area: &AREAS[0], name: String::new(), step, test: None, first_seed: None };
             job.run(1, &dir.path().join("log")).is_ok()
         };
 

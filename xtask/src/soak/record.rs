@@ -26,6 +26,9 @@ const UNTRIED: &str = "untried ";
 /// How a line begins that belongs to the result above it.
 const MISSED_TARGET: &str = "  missed target: ";
 
+/// Begins another line of that kind.
+const FIRST_SEED: &str = "  first seed: ";
+
 /// Separates the hashes from the part of a line that is for people.
 const HASHES: &str = "  #";
 
@@ -44,6 +47,8 @@ pub(super) struct Entry {
     pub(super) stamp: Stamp,
     pub(super) sources: Fingerprint,
     pub(super) missed_targets: Vec<String>,
+    /// The first seed, if the job ran fresh seeds.
+    pub(super) first_seed: Option<u64>,
 }
 
 /// The jobs of one area.
@@ -166,6 +171,8 @@ impl Reader {
         let jobs = &mut self.sections.get_mut(&self.area)?.jobs;
         if let Some(target) = line.strip_prefix(MISSED_TARGET) {
             jobs.get_mut(&self.job)?.as_mut()?.missed_targets.push(target.to_owned());
+        } else if let Some(seed) = line.strip_prefix(FIRST_SEED) {
+            jobs.get_mut(&self.job)?.as_mut()?.first_seed = Some(seed.parse().ok()?);
         } else if let Some(job) = line.strip_prefix(UNTRIED) {
             jobs.insert(job.trim_start().to_owned(), None);
         } else {
@@ -178,7 +185,7 @@ impl Reader {
 }
 
 fn format_job(job: &str, entry: Option<&Entry>) -> String {
-    let Some(Entry { passed, took, stamp, sources, missed_targets }) = entry else {
+    let Some(Entry { passed, took, stamp, sources, missed_targets, first_seed }) = entry else {
         return format!("{UNTRIED:<40}{job}\n");
     };
 
@@ -189,6 +196,7 @@ fn format_job(job: &str, entry: Option<&Entry>) -> String {
 
     let mut text = format!("{result} {time:>8}  {date}  {commit:<9}  {job}");
     text += &format!("{HASHES}{covered}/{inputs}\n");
+    text.extend(first_seed.map(|seed| format!("{FIRST_SEED}{seed}\n")));
     text.extend(missed_targets.iter().map(|target| format!("{MISSED_TARGET}{target}\n")));
     text
 }
@@ -211,6 +219,7 @@ fn parse_result(line: &str) -> Option<(String, Entry)> {
         stamp: Stamp { date: date.to_owned(), commit: commit.to_owned() },
         sources: Fingerprint { covered: covered.to_owned(), inputs: inputs.to_owned() },
         missed_targets: Vec::new(),
+        first_seed: None,
     };
     Some((job.join(" "), entry))
 }
@@ -227,6 +236,7 @@ mod tests {
     const BODY: &str = "
 [rig] 1 of 3 passed in 62:06  #aa
 FAILED     0:01  2027-01-02  35134313+  $ script --flag  #b/c
+  first seed: 1700
 passed    62:05  2027-01-03  de36341b   integration/rig a::b on system  #d/e
   missed target: memory: from 1 to 2  #1
   missed target: speed
@@ -247,6 +257,7 @@ untried                                 integration/rig c
         let entry = record.result("rig", "integration/rig a::b on system").unwrap();
         assert_eq!((entry.passed, entry.took.as_secs()), (true, 3725));
         assert_eq!(entry.missed_targets, ["memory: from 1 to 2  #1", "speed"]);
+        assert_eq!(record.result("rig", "$ script --flag").unwrap().first_seed, Some(1700));
 
         record.save().unwrap();
         assert_eq!(fs::read_to_string(&record.path).unwrap(), format!("{HEADER}{BODY}"));
@@ -257,8 +268,9 @@ untried                                 integration/rig c
         for (old, new, line) in [
             ("FAILED", "<<<<<<< HEAD\nFAILED", 3),
             ("FAILED", "failed", 3),
-            ("62:05", "62", 4),
-            ("  #d/e", "", 4),
+            ("1700", "many", 4),
+            ("62:05", "62", 5),
+            ("  #d/e", "", 5),
             ("[rig] 1 of 3 passed in 62:06  #aa\n", "", 2),
         ] {
             let error = load(&BODY.replace(old, new)).1.unwrap_err().to_string();

@@ -171,6 +171,7 @@ impl Fake {
                 stamp: self.stamp().unwrap(),
                 sources: sources.fingerprint(area, &job.name),
                 missed_targets: Vec::new(),
+                first_seed: None,
             };
             record.set_result(area.name, &job.name, entry);
         }
