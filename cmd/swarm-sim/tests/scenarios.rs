@@ -244,6 +244,15 @@ fn leader_detects_managers_restored_from_old_copies() {
     assert_eq!(noticed, Some(&2));
 }
 
+/// No design keeps that copy from leading for a moment, so the simulator discards it.
+#[test]
+fn a_copy_that_elects_itself_is_not_taken_for_a_second_leader() {
+    let text = scenario!(a_copy_of_the_only_manager_elects_itself);
+    let marks = run(text, text);
+    assert_eq!(marks.get("old copy of a manager's state restored"), Some(&1));
+    assert_eq!(marks.get("old copy of a manager's state noticed"), None);
+}
+
 /// Despite leader changes, each slot of a job runs once, and an update replaces each slot once.
 #[test]
 fn leader_changes_repeat_no_slot_of_a_job_and_none_of_an_update() {
@@ -400,6 +409,7 @@ macro_rules! scenarios {
 
 scenarios! {
     a_cluster_state_from_before_a_move_is_restored,
+    a_copy_of_the_only_manager_elects_itself,
     a_demoted_manager_and_a_removed_worker_come_back,
     a_drain_is_reverted_long_after_the_last_fault,
     a_full_disk_stops_writes_and_nothing_else,

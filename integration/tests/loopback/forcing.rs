@@ -1,7 +1,7 @@
 //! One manager cannot override a quorum: `--force-new-cluster`, clones and rolled-back logs.
 
 use anyhow::ensure;
-use integration::Cluster;
+use integration::{Cluster, Role};
 
 use crate::advice::{advice, join_again};
 use crate::managers::{configs, copy, logged, make_leader, resume_all, wait_status, write};
@@ -114,6 +114,75 @@ fn a_cloned_manager_exits_without_affecting_the_original() -> anyhow::Result<()>
     // The quorum now depends on the original manager.
     cluster.stop(2)?;
     write(&cluster, 1, "after")
+}
+
+/// Returns three managers whose second and third have the config `kept`. The first is off, and has
+/// the state directory of the time when it was the only one, as after a snapshot of its machine.
+fn first_manager_reverted() -> anyhow::Result<Cluster> {
+    let mut cluster = Cluster::loopback("sim")?;
+    cluster.form(1, 0)?;
+    let (dir, alone) = (cluster.node(0).state_dir.clone(), cluster.dir().join("alone"));
+    cluster.stop(0)?;
+    copy(&dir, &alone)?;
+    cluster.resume(0)?;
+
+    cluster.join(0, Role::Manager, &[])?;
+    cluster.join(0, Role::Manager, &[])?;
+    cluster.wait_voters(0, 3)?;
+
+    // The next leader gets no acknowledgement from it, and so misses none.
+    cluster.kill(0)?;
+    write(&cluster, 1, "kept")?;
+    copy(&alone, &dir)?;
+    Ok(cluster)
+}
+
+#[test]
+#[ignore = "soak: restarts managers several times"]
+fn a_manager_that_is_reverted_to_its_time_alone_exits_and_joins_again() -> anyhow::Result<()> {
+    let mut cluster = first_manager_reverted()?;
+
+    // Each start raises its term, which soon passes that of the cluster.
+    for _ in 0..3 {
+        // Otherwise their leader might reach it before it has elected itself.
+        (1..3).try_for_each(|node| cluster.freeze(node, true))?;
+        cluster.resume(0)?;
+        (1..3).try_for_each(|node| cluster.freeze(node, false))?;
+        ensure!(cluster.ended(0, SOON)?.code() == Some(5));
+    }
+
+    let output = cluster.node(0).log_tail(3);
+    std::fs::rename(cluster.node(0).state_dir.join("raft"), cluster.dir().join("given-up"))?;
+    let join = advice("and run `swarmd run --manager ADDR`").printed_in(&output)?;
+    join.with(&[&cluster.node(1).endpoint()]).run(&mut cluster, 0)?;
+    ensure!(configs(&cluster, 0)?.contains("kept"));
+
+    // The quorum now depends on the manager that has joined again.
+    cluster.wait_voters(0, 3)?;
+    cluster.stop(2)?;
+    write(&cluster, 0, "after")
+}
+
+#[test]
+#[ignore = "soak: restarts managers several times"]
+fn a_forced_manager_keeps_its_writes_beside_managers_that_it_never_knew() -> anyhow::Result<()> {
+    let mut cluster = first_manager_reverted()?;
+    cluster.start(0, &FORCE)?;
+    cluster.ready(0)?;
+    write(&cluster, 0, "forced")?;
+
+    cluster.stop(0)?;
+    let refusals = |cluster: &Cluster| cluster.node(0).logged().matches("never known").count();
+    let before = refusals(&cluster);
+    cluster.resume(0)?;
+    cluster.wait("a message from the other leader", SOON, |cluster| {
+        Ok((refusals(cluster) > before).then_some(()))
+    })?;
+
+    write(&cluster, 0, "later")?;
+    ensure!(configs(&cluster, 0)? == ["forced", "later"].map(String::from).into());
+    ensure!(configs(&cluster, 1)? == ["kept"].map(String::from).into());
+    Ok(())
 }
 
 #[test]

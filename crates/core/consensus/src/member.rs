@@ -389,6 +389,11 @@ impl Consensus {
             return;
         }
 
+        if self.is_from_unknown_leader(&message) {
+            self.effects.refused.push((from, MessageRefused::UnknownLeader));
+            return;
+        }
+
         let raft = &self.raw.raft;
         let receiver = Receiver {
             raft_id: self.config.raft_id,
@@ -424,6 +429,17 @@ impl Consensus {
         let _ = self.raw.step(convert::message_to_raft(message));
     }
 
+    /// Returns whether a message shows that the cluster has grown without this log. A sole voter
+    /// that leads has applied every committed change, so it knows everybody who can have led. The
+    /// terms say nothing, because it raises its own with each start.
+    fn is_from_unknown_leader(&self, message: &Message) -> bool {
+        let is_leader = self.raw.raft.state == StateRole::Leader;
+        is_leader
+            && self.membership.voters.len() == 1
+            && message.kind.replicates_log()
+            && !self.membership.members.contains_key(&message.from)
+    }
+
     /// Returns whether this member may tell a removed member to stop. At least one voter must have
     /// the removal durably committed. Until then, the old configuration may need another election,
     /// which two voters cannot hold if one has stopped.
@@ -447,10 +463,7 @@ impl Consensus {
     }
 
     fn record_contact(&mut self, message: &Message) {
-        if matches!(
-            message.kind,
-            MessageKind::Append | MessageKind::Heartbeat | MessageKind::Snapshot
-        ) {
+        if message.kind.replicates_log() {
             self.leader_seen_at = self.ticks;
             self.early_election_timeout = None;
             if message.term >= self.raw.raft.term {

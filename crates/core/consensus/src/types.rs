@@ -591,6 +591,19 @@ pub enum MessageRefused {
     /// An entry that this member acknowledged is missing from its log, or differs.
     #[error("entry {0} was acknowledged by this member and is missing; its log is damaged")]
     LogLost(u64),
+    /// This member leads as the only voter, but a leader that it has never known counts it among
+    /// its members. This log is therefore older than the cluster, or was forced apart from it.
+    #[error("it comes from a leader that this member has never known; there are two clusters")]
+    UnknownLeader,
+}
+
+// === impl MessageKind ===
+
+impl MessageKind {
+    /// Whether a leader sends it to replicate its log or its commit index.
+    pub(crate) fn replicates_log(self) -> bool {
+        matches!(self, Self::Append | Self::Heartbeat | Self::Snapshot)
+    }
 }
 
 // === impl RaftId ===

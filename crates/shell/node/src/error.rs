@@ -346,7 +346,9 @@ impl From<manager::Failure> for NodeError {
         match failure {
             Failure::Program(why) => Self::ManagerFailed(why),
             Failure::Disk(why) => Self::DiskFailed(why),
-            copy @ (Failure::OldCopy { .. } | Failure::Duplicate { .. }) => Self::OldCopy(copy),
+            Failure::OldCopy { .. } | Failure::Outgrown { .. } | Failure::Duplicate { .. } => {
+                Self::OldCopy(failure)
+            }
         }
     }
 }

@@ -63,6 +63,9 @@ pub struct Config {
     pub tick: Duration,
     /// Spawns the node's threads.
     pub threads: Arc<dyn Threads>,
+    /// Whether an operator has ever forced or restored a cluster from this log. It then has writes
+    /// of its own, so it does not stop with [`Failure::Outgrown`].
+    pub was_recovered: bool,
 }
 
 impl Config {
@@ -77,6 +80,7 @@ impl Config {
             snapshot_bytes: 64 << 20,
             tick: Duration::from_millis(consensus::TICK_MS),
             threads: Arc::new(SystemThreads),
+            was_recovered: false,
         }
     }
 }
@@ -180,6 +184,17 @@ pub enum Failure {
         leader: RaftId,
         /// The highest entry that was acknowledged.
         index: u64,
+    },
+    /// The log dates from the time when this member was the only voter. It elects itself, and would
+    /// accept writes that the cluster never sees.
+    #[error(
+        "this manager takes itself for the only one, but manager {leader} leads its cluster: the \
+         state directory was restored from a copy; move `raft` out of it, and run `swarmd run \
+         --manager ADDR` with another manager"
+    )]
+    Outgrown {
+        /// The leader of the real cluster.
+        leader: RaftId,
     },
     /// The same member is running elsewhere. Two voters with one ID could elect two leaders.
     #[error(

@@ -472,6 +472,10 @@ impl Driver {
         if let MessageRefused::LogLost(index) = why {
             return Err(Failure::OldCopy { leader: peer, index });
         }
+        if why == MessageRefused::UnknownLeader && !self.config.was_recovered {
+            return Err(Failure::Outgrown { leader: peer });
+        }
+
         // Log only changes, because a leader resends with every heartbeat.
         if self.refusals.insert(peer, discriminant(&why)) != Some(discriminant(&why)) {
             tracing::warn!(%peer, %why, "refused a raft message");

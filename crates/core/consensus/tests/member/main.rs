@@ -648,6 +648,36 @@ fn a_heartbeat_reveals_a_lost_log() {
 }
 
 #[test]
+fn a_sole_voter_refuses_a_leader_that_it_has_never_known_in_any_term() {
+    let mut node = Node::leader();
+    let own_term = node.term();
+
+    for kind in [MessageKind::Heartbeat, MessageKind::Append] {
+        for term in own_term - 1..=own_term + 1 {
+            node.consensus.handle(Input::Step(Message::empty(kind, id(2), id(1), term)));
+            node.settle();
+            assert_eq!(std::mem::take(&mut node.refused), [MessageRefused::UnknownLeader]);
+            assert_eq!((node.consensus.status().role, node.term()), (Role::Leader, own_term));
+            assert_eq!(node.outbox, [], "an answer with a later term would depose that leader");
+        }
+    }
+}
+
+#[test]
+fn a_member_that_may_have_missed_changes_follows_a_leader_that_it_has_never_known() {
+    let restarted_sole_voter = Node::leader().restart();
+    let leader_of_three = Cluster::new(3).nodes.remove(&1).unwrap();
+
+    for mut node in [restarted_sole_voter, leader_of_three] {
+        let heartbeat = Message::empty(MessageKind::Heartbeat, id(9), id(1), node.term() + 1);
+        node.consensus.handle(Input::Step(heartbeat));
+        node.settle();
+        assert_eq!(node.refused, []);
+        assert_eq!(node.consensus.status().leader, Some(id(9)));
+    }
+}
+
+#[test]
 fn a_heartbeat_commits_an_entry_only_if_its_term_matches() {
     let mut disk = {
         let mut node = Node::leader();

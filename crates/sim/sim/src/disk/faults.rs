@@ -139,6 +139,12 @@ impl World {
         }
     }
 
+    /// Handles a sole voter's claim that it has never known a leader, which also stops a real
+    /// manager. It is always false here, because a copy is replaced as soon as it leads.
+    pub(crate) fn leader_is_unknown(&mut self, at: usize, leader: usize) {
+        self.violate("R5", format!("m{at} takes its log for older than m{leader}"));
+    }
+
     /// Replaces managers that run on old copies when an election starts. Such a manager has
     /// forgotten votes and entries, and a new leader cannot detect that, so raft's guarantees would
     /// not hold. A pre-vote that the manager itself starts is harmless.
@@ -151,7 +157,8 @@ impl World {
                 Role::Follower => true,
                 Role::PreCandidate => who == at,
                 Role::Candidate => false,
-                Role::Leader => term == known,
+                // A copy of a sole voter becomes the leader without being seen as a candidate.
+                Role::Leader => term == known && who != at,
             };
             if !harmless && !self.hosts[at].gone {
                 self.join_again(at, SEC);

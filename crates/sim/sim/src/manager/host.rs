@@ -471,8 +471,10 @@ impl World {
             self.schedule(at, 0, ManagerEvent::Confirmed(read.id, true));
         }
         for (from, why) in effects.refused {
-            if let MessageRefused::LogLost(entry) = why {
-                self.log_is_old(at, (index(from), entry));
+            match why {
+                MessageRefused::LogLost(entry) => self.log_is_old(at, (index(from), entry)),
+                MessageRefused::UnknownLeader => self.leader_is_unknown(at, index(from)),
+                _ => {}
             }
         }
         self.tell_removed(at, effects.notify_removed);
