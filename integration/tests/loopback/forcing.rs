@@ -137,6 +137,15 @@ fn first_manager_reverted() -> anyhow::Result<Cluster> {
     Ok(cluster)
 }
 
+/// Starts the first manager, and lets it elect itself before the others' leader can reach it.
+fn start_before_the_others(cluster: &mut Cluster, verb: &[&str]) -> anyhow::Result<()> {
+    (1..3).try_for_each(|node| cluster.freeze(node, true))?;
+    cluster.start(0, verb)?;
+    cluster.ready(0)?;
+    wait_status(cluster, 0, "Leader:    n1")?;
+    (1..3).try_for_each(|node| cluster.freeze(node, false))
+}
+
 #[test]
 #[ignore = "soak: restarts managers several times"]
 fn a_manager_that_is_reverted_to_its_time_alone_exits_and_joins_again() -> anyhow::Result<()> {
@@ -144,10 +153,7 @@ fn a_manager_that_is_reverted_to_its_time_alone_exits_and_joins_again() -> anyho
 
     // Each start raises its term, which soon passes that of the cluster.
     for _ in 0..3 {
-        // Otherwise their leader might reach it before it has elected itself.
-        (1..3).try_for_each(|node| cluster.freeze(node, true))?;
-        cluster.resume(0)?;
-        (1..3).try_for_each(|node| cluster.freeze(node, false))?;
+        start_before_the_others(&mut cluster, &["run"])?;
         ensure!(cluster.ended(0, SOON)?.code() == Some(5));
     }
 
@@ -167,18 +173,13 @@ fn a_manager_that_is_reverted_to_its_time_alone_exits_and_joins_again() -> anyho
 #[ignore = "soak: restarts managers several times"]
 fn a_forced_manager_keeps_its_writes_beside_managers_that_it_never_knew() -> anyhow::Result<()> {
     let mut cluster = first_manager_reverted()?;
-    cluster.start(0, &FORCE)?;
-    cluster.ready(0)?;
+    start_before_the_others(&mut cluster, &FORCE)?;
+    wait_status(&cluster, 0, "there are two clusters")?;
     write(&cluster, 0, "forced")?;
 
     cluster.stop(0)?;
-    let refusals = |cluster: &Cluster| cluster.node(0).logged().matches("never known").count();
-    let before = refusals(&cluster);
-    cluster.resume(0)?;
-    cluster.wait("a message from the other leader", SOON, |cluster| {
-        Ok((refusals(cluster) > before).then_some(()))
-    })?;
-
+    start_before_the_others(&mut cluster, &["run"])?;
+    wait_status(&cluster, 0, "there are two clusters")?;
     write(&cluster, 0, "later")?;
     ensure!(configs(&cluster, 0)? == ["forced", "later"].map(String::from).into());
     ensure!(configs(&cluster, 1)? == ["kept"].map(String::from).into());

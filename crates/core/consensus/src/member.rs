@@ -74,7 +74,10 @@ pub struct Consensus {
     pub(crate) watchdog: Watchdog,
     /// The last committed entry that may hold a proposal. The end of a snapshot counts as one.
     pub(crate) newest_write: LogPosition,
-    pub(crate) rejected_notice: Option<RejectedNotice>,
+    /// The last removal notice that this member rejected.
+    pub(crate) rejected_notice: Option<Rejection>,
+    /// See [`Health::unknown_leader`].
+    rejected_leader: Option<Rejection>,
     /// See [`Health::diverged_at`].
     diverged_at: Option<u64>,
     /// The shortened election timeout that applies after the leader's process has exited.
@@ -88,9 +91,9 @@ struct MembershipSince {
     membership: Arc<Membership>,
 }
 
-/// The last removal notice that this member rejected.
+/// Whose message this member rejected, and when.
 #[derive(Clone, Copy)]
-pub(crate) struct RejectedNotice {
+pub(crate) struct Rejection {
     pub(crate) sender: RaftId,
     pub(crate) tick: u64,
 }
@@ -146,6 +149,7 @@ impl Consensus {
             watchdog: Watchdog::default(),
             newest_write,
             rejected_notice: None,
+            rejected_leader: None,
             diverged_at: None,
             early_election_timeout: None,
             patience: Patience::new(),
@@ -262,6 +266,7 @@ impl Consensus {
                 stall: self.stall(),
                 diverged_at: self.diverged_at,
                 rival: self.rival(),
+                unknown_leader: self.recent_sender(self.rejected_leader),
             },
         }
     }
@@ -390,6 +395,7 @@ impl Consensus {
         }
 
         if self.is_from_unknown_leader(&message) {
+            self.rejected_leader = Some(Rejection { sender: from, tick: self.ticks });
             self.effects.refused.push((from, MessageRefused::UnknownLeader));
             return;
         }

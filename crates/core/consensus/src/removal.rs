@@ -7,7 +7,7 @@
 //! `design/consensus.md`.
 
 use crate::config::ELECTION_TICKS;
-use crate::member::{Consensus, RejectedNotice};
+use crate::member::{Consensus, Rejection};
 use crate::types::{LogPosition, RaftId, Removal};
 
 /// Ticks for which a rival is remembered. A running rival repeats its notice on every call.
@@ -47,14 +47,19 @@ impl Consensus {
         if accepts {
             self.note_removal(Removal::Done);
         } else if fork.is_some() || self.leadership.is_some() {
-            self.rejected_notice = Some(RejectedNotice { sender: by, tick: self.ticks });
+            self.rejected_notice = Some(Rejection { sender: by, tick: self.ticks });
         }
     }
 
     /// Returns the member whose removal notice was recently rejected.
     pub(crate) fn rival(&self) -> Option<RaftId> {
-        let notice = self.rejected_notice?;
-        (self.ticks < notice.tick + RIVAL_TICKS).then_some(notice.sender)
+        self.recent_sender(self.rejected_notice)
+    }
+
+    /// Returns the sender of a rejected message, unless it has been silent for a while.
+    pub(crate) fn recent_sender(&self, rejection: Option<Rejection>) -> Option<RaftId> {
+        let Rejection { sender, tick } = rejection?;
+        (self.ticks < tick + RIVAL_TICKS).then_some(sender)
     }
 
     /// Returns whether the log has a write after `fork` that may still be committed.

@@ -416,6 +416,8 @@ pub struct Health {
     pub diverged_at: Option<u64>,
     /// A peer whose removal notice this member has rejected.
     pub rival: Option<RaftId>,
+    /// A leader whose messages this member refuses with [`MessageRefused::UnknownLeader`].
+    pub unknown_leader: Option<RaftId>,
 }
 
 /// The component that makes no progress.

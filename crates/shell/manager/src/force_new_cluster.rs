@@ -140,6 +140,11 @@ pub(crate) fn save_from_join_response(
     }
 }
 
+/// Returns whether this manager belongs to a cluster that was forced.
+pub(crate) fn was_forced(raft_dir: &Path) -> bool {
+    raft_dir.join(FORKS_FILE).exists()
+}
+
 /// Loads the fork positions. Without the file, forcibly removed members are treated like any other
 /// removed member.
 pub(crate) fn load_forks(raft_dir: &Path) -> Forks {

@@ -304,8 +304,8 @@ async fn start_replica(
 ) -> Result<Handle, StartError> {
     let mut settings = Config::new(id, SystemEntropy.next_u64());
     settings.threads = config.environment.threads.clone();
-    settings.was_recovered = matches!(config.origin, Origin::ForceNewCluster(_))
-        || former_managers::was_recovered(&config.raft_dir);
+    settings.was_forced = matches!(config.origin, Origin::ForceNewCluster(_))
+        || force_new_cluster::was_forced(&config.raft_dir);
     let mut storage = Storage::open(&config.raft_dir, id, config.key_store.keys())?;
 
     Ok(match &config.origin {

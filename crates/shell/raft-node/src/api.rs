@@ -63,9 +63,9 @@ pub struct Config {
     pub tick: Duration,
     /// Spawns the node's threads.
     pub threads: Arc<dyn Threads>,
-    /// Whether an operator has ever forced or restored a cluster from this log. It then has writes
-    /// of its own, so it does not stop with [`Failure::Outgrown`].
-    pub was_recovered: bool,
+    /// Whether an operator has forced this member's cluster. It then keeps its own writes, and does
+    /// not stop with [`Failure::Outgrown`].
+    pub was_forced: bool,
 }
 
 impl Config {
@@ -80,7 +80,7 @@ impl Config {
             snapshot_bytes: 64 << 20,
             tick: Duration::from_millis(consensus::TICK_MS),
             threads: Arc::new(SystemThreads),
-            was_recovered: false,
+            was_forced: false,
         }
     }
 }
@@ -189,8 +189,9 @@ pub enum Failure {
     /// accept writes that the cluster never sees.
     #[error(
         "this manager takes itself for the only one, but manager {leader} leads its cluster: the \
-         state directory was restored from a copy; move `raft` out of it, and run `swarmd run \
-         --manager ADDR` with another manager"
+         state directory was restored from a copy, and the cluster lacks what was changed here \
+         since; to give that up, move `raft` out of the directory, and run `swarmd run --manager \
+         ADDR` with another manager"
     )]
     Outgrown {
         /// The leader of the real cluster.

@@ -472,7 +472,7 @@ impl Driver {
         if let MessageRefused::LogLost(index) = why {
             return Err(Failure::OldCopy { leader: peer, index });
         }
-        if why == MessageRefused::UnknownLeader && !self.config.was_recovered {
+        if why == MessageRefused::UnknownLeader && !self.config.was_forced {
             return Err(Failure::Outgrown { leader: peer });
         }
 

@@ -34,11 +34,6 @@ pub fn save(raft_dir: &Path, addrs: &BTreeSet<String>) -> std::io::Result<()> {
     disk_storage::write_atomic(&raft_dir.join(FILE), lines.join("\n").as_bytes())
 }
 
-/// Returns whether a cluster has ever been forced or restored in this directory.
-pub fn was_recovered(raft_dir: &Path) -> bool {
-    raft_dir.join(FILE).exists()
-}
-
 fn addresses(raft_dir: &Path) -> Option<Vec<String>> {
     let path = raft_dir.join(FILE);
     let age = path.metadata().ok()?.modified().ok()?.elapsed();

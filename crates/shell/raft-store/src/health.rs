@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use consensus::{Role, Stall};
+use consensus::{RaftId, Role, Stall};
 use raft_node::{Disk, Status};
 use tokio::sync::watch;
 use wire::swarm::v1 as pb;
@@ -56,6 +56,12 @@ pub enum Problem {
          may be two clusters; {SPLIT_BRAIN_HINT}"
     )]
     FormerManager(String),
+    /// This manager was forced from a log that is older than the other cluster's leader.
+    #[error(
+        "manager {0} leads managers that this one has never known: there are two clusters; \
+         {SPLIT_BRAIN_HINT}"
+    )]
+    UnknownLeader(RaftId),
 }
 
 const SPLIT_BRAIN_HINT: &str = "stop the managers of the one to give up, move `raft` out of their \
@@ -79,7 +85,9 @@ impl Problem {
             Self::ApplyStalled { .. } => "apply-stalled",
             Self::LogDiverged(_) => "log-diverged",
             Self::StateDiverged(_) => "tables-differ",
-            Self::SecondCluster(_) | Self::FormerManager(_) => "second-cluster",
+            Self::SecondCluster(_) | Self::FormerManager(_) | Self::UnknownLeader(_) => {
+                "second-cluster"
+            }
         }
     }
 }
@@ -113,6 +121,7 @@ pub fn problems(status: &Status) -> Vec<Problem> {
         (status.disk == Disk::OnBallast).then_some(Problem::DiskFull),
         health.diverged_at.map(Problem::LogDiverged),
         rival.map(|rival| Problem::SecondCluster(rival.addr.clone())),
+        health.unknown_leader.map(Problem::UnknownLeader),
     ];
     all.into_iter().flatten().collect()
 }
@@ -148,7 +157,7 @@ pub async fn log_changes(mut status: watch::Receiver<Arc<Status>>) {
 
         for problem in current.iter().filter(|problem| lacks(&previous, problem)) {
             match problem {
-                Problem::LogDiverged(_) | Problem::SecondCluster(_) => {
+                Problem::LogDiverged(_) | Problem::SecondCluster(_) | Problem::UnknownLeader(_) => {
                     tracing::error!(problem = problem.kind(), "{problem}");
                 }
                 _ => tracing::warn!(problem = problem.kind(), "{problem}"),

@@ -661,6 +661,25 @@ fn a_sole_voter_refuses_a_leader_that_it_has_never_known_in_any_term() {
             assert_eq!(node.outbox, [], "an answer with a later term would depose that leader");
         }
     }
+
+    assert_eq!(node.consensus.status().health.unknown_leader, Some(id(2)));
+    for _ in 0..100 * ELECTION_TICKS {
+        node.consensus.handle(Input::Tick);
+        node.settle();
+    }
+    assert_eq!(node.consensus.status().health.unknown_leader, None);
+}
+
+/// It may have voted for that member after a restart, before it knew of the promotion's commit.
+#[test]
+fn a_sole_voter_accepts_a_late_heartbeat_of_its_learner() {
+    let mut node = Node::leader();
+    assert_eq!(node.change(MemberChange::AddLearner(member(2))), None);
+
+    let heartbeat = Message::empty(MessageKind::Heartbeat, id(2), id(1), node.term() - 1);
+    node.consensus.handle(Input::Step(heartbeat));
+    node.settle();
+    assert_eq!(node.refused, []);
 }
 
 #[test]
