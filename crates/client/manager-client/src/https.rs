@@ -94,8 +94,7 @@ pub(crate) async fn dial_first(
 /// # Errors
 /// Fails if the connection fails or the certificate is not from that CA.
 pub async fn dial(address: (String, u16), pinned: Sha256) -> io::Result<TlsStream<TcpStream>> {
-    #[expect(deprecated, reason = "ring is our one cryptography library")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use manager_client::error::Result;
-use ring::digest::{SHA256, digest};
 
 use crate::builds::{self, Build};
 use crate::facts::Facts;

@@ -39,11 +39,11 @@ fn invalid<T>(why: impl Into<String>) -> Result<T, ArchiveError> {
 
 /// Computes the digest of what is written to it.
 #[derive(Clone)]
-pub struct Hasher(ring::digest::Context);
+pub struct Hasher(aws_lc_rs::digest::Context);
 
 impl Default for Hasher {
     fn default() -> Self {
-        Self(ring::digest::Context::new(&ring::digest::SHA256))
+        Self(aws_lc_rs::digest::Context::new(&aws_lc_rs::digest::SHA256))
     }
 }
 

@@ -8,8 +8,8 @@
 //! from zero. Nonces therefore never repeat, even after a restart or on a cloned disk, and the
 //! usage limit of random nonces does not apply.
 
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
-use ring::hkdf::{HKDF_SHA256, Salt};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
+use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 
 use crate::key::{KEY_ID_BYTES, Key, random};
 

@@ -11,10 +11,10 @@
 //!
 //! The rules of all zones are compiled in. Nothing here reads a clock or the machine's zone.
 
-use chrono::{DateTime, Utc};
-use chrono_tz::Tz;
 use croner::Cron;
 use croner::parser::CronParser;
+use jiff::Zoned;
+use jiff::tz::TimeZone;
 use types::Timestamp;
 use types::options::Schedule;
 
@@ -34,7 +34,7 @@ pub const CRON_LEN_MAX: usize = 256;
 #[derive(Debug, Clone)]
 pub struct Calendar {
     cron: Cron,
-    zone: Tz,
+    zone: TimeZone,
 }
 
 /// Why a schedule cannot be used.
@@ -70,26 +70,28 @@ impl Calendar {
     /// Returns the first due time after `time`, if any.
     pub fn next_after(&self, time: Timestamp) -> Option<Timestamp> {
         let found = self.cron.find_next_occurrence(&self.local(time)?, false);
-        self.timestamp(&found.ok()?)
+        from_local(&found.ok()?)
     }
 
     /// Returns the last due time at or before `time`, if any.
     pub fn last_until(&self, time: Timestamp) -> Option<Timestamp> {
         let found = self.cron.find_previous_occurrence(&self.local(time)?, true);
-        self.timestamp(&found.ok()?)
+        from_local(&found.ok()?)
     }
 
     /// Converts to local time, truncated to seconds.
-    fn local(&self, time: Timestamp) -> Option<DateTime<Tz>> {
-        let secs = i64::try_from(time.secs()).ok()?;
-        Some(DateTime::<Utc>::from_timestamp(secs, 0)?.with_timezone(&self.zone))
+    fn local(&self, time: Timestamp) -> Option<Zoned> {
+        Some(whole_seconds(time)?.to_zoned(self.zone.clone()))
     }
+}
 
-    fn timestamp(&self, local: &DateTime<Tz>) -> Option<Timestamp> {
-        let secs = u64::try_from(local.timestamp()).ok()?;
-        let time = Timestamp::from_secs(secs);
-        (time < Timestamp::MAX).then_some(time)
-    }
+fn whole_seconds(time: Timestamp) -> Option<jiff::Timestamp> {
+    jiff::Timestamp::from_second(i64::try_from(time.secs()).ok()?).ok()
+}
+
+fn from_local(local: &Zoned) -> Option<Timestamp> {
+    let time = Timestamp::from_secs(u64::try_from(local.timestamp().as_second()).ok()?);
+    (time < Timestamp::MAX).then_some(time)
 }
 
 fn parse_cron(text: &str) -> Result<Cron, CalendarError> {
@@ -114,11 +116,16 @@ fn needs_both_days(text: &str) -> bool {
     }
 }
 
-fn parse_zone(name: &str) -> Result<Tz, CalendarError> {
+fn parse_zone(name: &str) -> Result<TimeZone, CalendarError> {
     if name.is_empty() {
-        return Ok(Tz::UTC);
+        return Ok(TimeZone::UTC);
     }
-    name.parse().map_err(|_| CalendarError::Zone(name.chars().take(CRON_LEN_MAX).collect()))
+
+    // The lookup ignores case, but a stored name must be exactly the zone's.
+    TimeZone::get(name)
+        .ok()
+        .filter(|zone| zone.iana_name() == Some(name))
+        .ok_or_else(|| CalendarError::Zone(name.chars().take(CRON_LEN_MAX).collect()))
 }
 
 #[cfg(test)]

@@ -4,12 +4,16 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::time::Duration;
 
-use chrono::{NaiveTime, Timelike, Weekday};
+use jiff::civil::Time;
 use types::Timestamp;
 
 use crate::{CRON_LEN_MAX, Calendar, parse_cron, parse_zone};
 
 const MINUTES_PER_DAY: u32 = 24 * 60;
+
+/// The days in the order of their numbers in a cron expression.
+const DAYS: [&str; 7] =
+    ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];
 
 const EXPECTED: &str =
     "expected [DAYS] HH:MM-HH:MM [ZONE], such as \"sun 03:00-05:00 Europe/Berlin\"";
@@ -64,9 +68,9 @@ impl FromStr for WeeklyWindow {
 
 /// Returns the minutes since midnight.
 fn parse_minutes(text: &str) -> Result<u32, String> {
-    let time = NaiveTime::parse_from_str(text, "%H:%M")
+    let time = Time::strptime("%H:%M", text)
         .map_err(|_| format!("{text:?} is not a time of day, write HH:MM from 00:00 to 23:59"))?;
-    Ok(time.hour() * 60 + time.minute())
+    Ok(u32::from(time.hour().unsigned_abs()) * 60 + u32::from(time.minute().unsigned_abs()))
 }
 
 /// Converts days and ranges of days to the last field of a cron expression.
@@ -75,18 +79,20 @@ fn parse_days(text: &str) -> Result<String, String> {
         return Ok("*".to_owned());
     }
     let parse_day = |name: &str| {
-        Weekday::from_str(name)
-            .map_err(|_| format!("{name:?} is not a day, write days such as sat,sun or mon-fri"))
+        let lowercase = name.to_ascii_lowercase();
+        DAYS.iter()
+            .position(|day| *day == lowercase || day[..3] == lowercase)
+            .ok_or_else(|| format!("{name:?} is not a day, write days such as sat,sun or mon-fri"))
     };
 
     let mut numbers = BTreeSet::new();
     for range in text.split(',').filter(|range| !range.is_empty()) {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         let first = parse_day(first)?;
-        let offsets = 0..=parse_day(last)?.days_since(first);
-        numbers.extend(offsets.map(|offset| (first.num_days_from_sunday() + offset) % 7));
+        let length = (parse_day(last)? + 7 - first) % 7;
+        numbers.extend((first..=first + length).map(|day| day % 7));
     }
-    Ok(numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(","))
+    Ok(numbers.iter().map(usize::to_string).collect::<Vec<_>>().join(","))
 }
 
 #[cfg(test)]
@@ -97,8 +103,8 @@ mod tests {
     use super::*;
 
     fn utc(time: &str) -> Timestamp {
-        let time = chrono::DateTime::parse_from_rfc3339(&format!("2027-{time}:00Z")).unwrap();
-        Timestamp::from_secs(time.timestamp().try_into().unwrap())
+        let time: jiff::Timestamp = format!("2027-{time}:00Z").parse().unwrap();
+        Timestamp::from_secs(time.as_second().try_into().unwrap())
     }
 
     #[test]

@@ -1,12 +1,19 @@
 //! Converts between UTC and the wall clock of a time zone.
 
-use chrono::{DateTime, Offset, TimeZone, Utc};
-use chrono_tz::Tz;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use types::Timestamp;
 
+use crate::whole_seconds;
+
 /// A time zone with its rules for daylight saving time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Zone(Tz);
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Zone(TimeZone);
+
+impl From<TimeZone> for Zone {
+    fn from(zone: TimeZone) -> Self {
+        Self(zone)
+    }
+}
 
 impl Zone {
     /// Finds a zone by its IANA name. An empty name means UTC.
@@ -16,27 +23,23 @@ impl Zone {
 
     /// Returns the time at which the zone's clocks show what a clock in UTC shows at `wall`. Of a
     /// repeated hour, it is the first. A skipped hour has none.
-    pub fn resolve(self, wall: Timestamp) -> Option<Timestamp> {
-        let local = self.0.from_local_datetime(&in_utc(wall)?.naive_utc()).earliest()?;
-        Some(Timestamp::from_parts(local.timestamp(), i32::try_from(wall.subsec_nanos()).ok()?))
+    pub fn resolve(&self, wall: Timestamp) -> Option<Timestamp> {
+        let shown = Offset::UTC.to_datetime(whole_seconds(wall)?);
+        let local = self.0.to_ambiguous_timestamp(shown);
+        if matches!(local.offset(), AmbiguousOffset::Gap { .. }) {
+            return None;
+        }
+
+        let secs = local.earlier().ok()?.as_second();
+        Some(Timestamp::from_parts(secs, i32::try_from(wall.subsec_nanos()).ok()?))
     }
 
     /// Formats a time to the second in RFC 3339, with the offset that the zone has then.
-    pub fn format(self, time: Timestamp) -> String {
-        let offset = in_utc(time)
-            .map_or(0, |utc| utc.with_timezone(&self.0).offset().fix().local_minus_utc());
-        let shifted = Timestamp::from_secs(time.secs().saturating_add_signed(offset.into()));
-        let wall = shifted.to_string();
-        if offset == 0 {
-            return format!("{wall:.19}Z");
+    pub fn format(&self, time: Timestamp) -> String {
+        let time = whole_seconds(time).unwrap_or(jiff::Timestamp::MAX);
+        match self.0.to_offset(time) {
+            Offset::UTC => format!("{time:.0}"),
+            offset => format!("{:.0}", time.display_with_offset(offset)),
         }
-
-        let sign = if offset < 0 { '-' } else { '+' };
-        let minutes = offset.unsigned_abs() / 60;
-        format!("{wall:.19}{sign}{:02}:{:02}", minutes / 60, minutes % 60)
     }
-}
-
-fn in_utc(time: Timestamp) -> Option<DateTime<Utc>> {
-    DateTime::<Utc>::from_timestamp(i64::try_from(time.secs()).ok()?, 0)
 }

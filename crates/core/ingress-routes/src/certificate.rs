@@ -57,8 +57,7 @@ pub fn inspect(pem: &[u8], host: &str) -> Result<Validity, String> {
 /// A sentence fragment that describes the defect.
 pub fn check_key(pem: &[u8]) -> Result<(), &'static str> {
     let (leaf, key) = leaf_and_key(pem)?;
-    #[expect(deprecated, reason = "ring is our one cryptography library")]
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
     match CertifiedKey::from_der(vec![leaf], key, &provider) {
         Ok(_) => Ok(()),
         Err(rustls::Error::InconsistentKeys(_)) => {

@@ -288,8 +288,17 @@ pub const RESUMED_COPIES: u32 = 7;
 /// A stack may be a preview or serve drills, and may be granted previews.
 pub const STACK_COPIES: u32 = 6;
 
+/// The level of the last release. A leader raises an older state to it before it does anything else.
+pub const PREVIOUS: u32 = 7;
+
 /// The newest level that this program knows. New clusters begin with it.
-pub const NEWEST: u32 = 7;
+pub const NEWEST: u32 = 8;
+
+/// A target backs up every volume that does not opt out.
+pub const DEFAULT_BACKUPS: u32 = NEWEST;
+
+/// A replicated volume's copy counts as current only once it has shown that its disk is not older.
+pub const PROVEN_COPIES: u32 = NEWEST;
 
 /// The cluster label that holds the [`LevelPolicy`]. It is set while managers at level 1 still run,
 /// so it avoids the prefix `swarm.`, under which they reject unknown keys.

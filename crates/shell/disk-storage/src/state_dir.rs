@@ -27,7 +27,7 @@ use crate::key_store::{KEYS_FILE, KeyStore};
 
 /// The newest format of a state directory that this release reads. A directory's format version
 /// equals the feature level of its raft log.
-pub const FORMAT_VERSION: u32 = 7;
+pub const FORMAT_VERSION: u32 = 8;
 
 /// The format of a directory without a log: every release reads it.
 const FIRST_FORMAT: u32 = 1;

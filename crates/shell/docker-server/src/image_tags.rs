@@ -1,6 +1,5 @@
 //! Looks up the digest of a service's tag. [`image_tag`] has the rules.
 
-use chrono::{DateTime, FixedOffset};
 use docker_api::Result;
 use docker_api::change::image_tag::{self, Lookup};
 use rpc::v1::images_client::ImagesClient;
@@ -48,8 +47,8 @@ async fn is_rebuilt_here(cx: &Context, tag: &str, current_image: &str) -> bool {
     }
 }
 
-async fn created_at(cx: &Context, image: &str) -> Option<DateTime<FixedOffset>> {
+async fn created_at(cx: &Context, image: &str) -> Option<jiff::Timestamp> {
     let path = uri(format!("/images/{image}/json")).ok()?;
     let inspected = cx.engine()?.get_json(path).await.ok()?;
-    DateTime::parse_from_rfc3339(inspected["Created"].as_str()?).ok()
+    inspected["Created"].as_str()?.parse().ok()
 }

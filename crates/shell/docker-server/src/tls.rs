@@ -92,8 +92,7 @@ fn configure(
     let root = CertificateDer::from_pem_slice(authority.certificate.as_bytes())?;
     let mut roots = RootCertStore::empty();
     roots.add(root.clone())?;
-    #[expect(deprecated, reason = "ring is our one cryptography library")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
     // Send the CA certificate too, because a user's token contains only the CA's digest.
     let chain = vec![CertificateDer::from_pem_slice(own.certificate.as_bytes())?, root];

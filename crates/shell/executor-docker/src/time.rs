@@ -1,16 +1,15 @@
 //! Parses the engine's timestamps: RFC 3339 with up to nanosecond precision.
 
-use chrono::DateTime;
 use types::Timestamp;
 
 /// Parses a timestamp. Returns zero for invalid text and for the engine's zero time, the year 1.
 pub(crate) fn parse(text: &str) -> Timestamp {
-    let Ok(time) = DateTime::parse_from_rfc3339(text) else {
+    let Ok(time) = text.parse::<jiff::Timestamp>() else {
         return Timestamp::ZERO;
     };
-    match time.timestamp() {
+    match time.as_second() {
         ..=0 => Timestamp::ZERO,
-        secs => Timestamp::from_parts(secs, time.timestamp_subsec_nanos().cast_signed()),
+        secs => Timestamp::from_parts(secs, time.subsec_nanosecond()),
     }
 }
 

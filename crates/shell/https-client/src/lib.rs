@@ -66,8 +66,7 @@ impl Client {
     /// # Errors
     /// If the TLS library rejects the client certificate or its key.
     pub fn https(roots: RootCertStore, own: Option<ClientCertificate>) -> Result<Self, Error> {
-        #[expect(deprecated, reason = "ring is our one cryptography library")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots);
@@ -85,8 +84,7 @@ impl Client {
     /// # Errors
     /// If none of them can be parsed.
     pub fn https_trusting(pem: &str) -> Result<Self, Error> {
-        #[expect(deprecated, reason = "ring is our one cryptography library")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let trusted = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
         let verifier = self_signed::Verifier::new(trusted, provider.clone())?;
         let config = ClientConfig::builder_with_provider(provider)

@@ -109,8 +109,7 @@ mod tests {
         name: &'static str,
         year: i32,
     ) -> Result<(), Error> {
-        #[expect(deprecated, reason = "ring is our one cryptography library")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let verifier = Verifier::new(vec![given.clone()], provider).unwrap();
         let name = ServerName::try_from(name).unwrap();
         let seconds = date_time_ymd(year, 6, 1).unix_timestamp().unsigned_abs();

@@ -48,8 +48,7 @@ fn self_signed(name: &str) -> (RootCertStore, ClientCertificate) {
 }
 
 fn mutual_tls(server: ClientCertificate, clients: RootCertStore) -> TlsAcceptor {
-    #[expect(deprecated, reason = "ring is our one cryptography library")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(clients.into(), provider.clone());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use chrono::DateTime;
 use http::Request;
 use http::header::USER_AGENT;
 use instant_acme::{BodyWrapper, CertificateIdentifier, HttpClient};
@@ -62,8 +61,8 @@ pub async fn renewal_window(
     let (info, retry_after) = get(&client, &url).await?;
 
     let time = |key: &str| {
-        let time = DateTime::parse_from_rfc3339(info["suggestedWindow"][key].as_str()?).ok()?;
-        u64::try_from(time.timestamp()).ok()
+        let time: jiff::Timestamp = info["suggestedWindow"][key].as_str()?.parse().ok()?;
+        u64::try_from(time.as_second()).ok()
     };
     match (time("start"), time("end")) {
         (Some(start), Some(end)) if start <= end => {

@@ -1,8 +1,8 @@
 //! TSIG keys, and the signatures of requests and responses (RFC 8945).
 
+use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::hmac;
 
 use crate::error::{Error, Result};
 use crate::message::{ANY, Request, Response, Section, TSIG, encode_name};

@@ -27,9 +27,8 @@ pub(crate) const HTTP1: &[u8] = b"http/1.1";
 /// The size of the TLS session cache.
 const SESSIONS_MAX: usize = 1_024;
 
-#[expect(deprecated, reason = "ring is our one cryptography library")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
 /// Generates a key and a self-signed certificate for the hop.

@@ -20,10 +20,9 @@ use std::time::Duration;
 use crate::clock;
 
 /// The one crypto provider of the process.
-#[expect(deprecated, reason = "ring is our one cryptography library")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider())).clone()
+    PROVIDER.get_or_init(|| Arc::new(rustls::crypto::aws_lc_rs::default_provider())).clone()
 }
 
 /// Accepts clients with a node certificate or with none.

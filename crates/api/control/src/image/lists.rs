@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use cluster_state::State;
-use ring::digest::{Context, SHA256};
 use types::image::{Blob, Manifest, PLATFORMS_MAX, Sha256};
 use types::level::IMAGE_PLATFORMS;
 use types::node::Platform;

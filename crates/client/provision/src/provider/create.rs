@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use manager_client::error::{CliError, Result};
 use manager_client::resolve::Named;
 use manager_client::{list, out};
-use ring::rand::{SecureRandom, SystemRandom};
 
 use super::driver::{Drivers, State};
 use super::inventory::{self, Contents, Record};

@@ -19,7 +19,6 @@ fn root() -> RootCa {
     RootCa::generate(NOW, Serial::new([1; 16])).unwrap()
 }
 
-#[expect(deprecated, reason = "ring is our one cryptography library")]
 fn acceptor(root: &RootCa) -> TlsAcceptor {
     let signer = rcgen::KeyPair::from_pem(root.key_pem().expose()).unwrap();
     let issuer = rcgen::Issuer::from_ca_cert_der(&root.bundle().certificates()[0], signer).unwrap();
@@ -27,7 +26,7 @@ fn acceptor(root: &RootCa) -> TlsAcceptor {
     let params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     let chain = vec![params.signed_by(&key, &issuer).unwrap().der().clone()];
     let config =
-        ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+        ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     Arc::new(config.with_single_cert(chain, key.into()).unwrap()).into()
 }

@@ -1,10 +1,10 @@
 //! Checks a password against a hash of an `htpasswd` file.
 
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ingress_routes::middleware::HashKind;
 use md5::{Digest, Md5};
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use sha2::Sha256;
 
 /// Returns whether a password has this hash. It may take a second.

@@ -276,8 +276,7 @@ async fn negotiate(
     let server = serve(shared(&ca, manager(1)), Leader::Here).await;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(ca.bundle().certificates()[0].clone()).expect("root");
-    #[expect(deprecated, reason = "ring is our one cryptography library")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[version])
         .expect("version")

@@ -3,12 +3,12 @@
 
 use std::fmt::Write;
 
+use aws_lc_rs::{digest, hmac};
 use bytes::Bytes;
 use http::Request;
 use http::uri::Authority;
 use https_client::Client;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use ring::{digest, hmac};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use types::Timestamp;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
+use aws_lc_rs::hmac;
 use cluster_state::{Action, Draft, Key, Kind, State};
-use ring::hmac;
 use types::backup::{self, Retention};
 use types::claim::is_volume_name;
 use types::level::{BACKUP_CHECKS, BACKUPS, UNDELETE};
