@@ -13,7 +13,7 @@
 
 use croner::Cron;
 use croner::parser::CronParser;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 use types::Timestamp;
 use types::options::Schedule;
@@ -24,6 +24,7 @@ pub use zone::Zone;
 
 mod mistakes;
 mod skipped_runs;
+mod spelling;
 mod window;
 mod zone;
 
@@ -80,8 +81,8 @@ impl Calendar {
     }
 
     /// Converts to local time, truncated to seconds.
-    fn local(&self, time: Timestamp) -> Option<Zoned> {
-        Some(whole_seconds(time)?.to_zoned(self.zone.clone()))
+    fn local(&self, time: Timestamp) -> Option<ZonedDateTime> {
+        Some(whole_seconds(time)?.to_zoned_datetime(self.zone.clone()))
     }
 }
 
@@ -89,7 +90,7 @@ fn whole_seconds(time: Timestamp) -> Option<jiff::Timestamp> {
     jiff::Timestamp::from_second(i64::try_from(time.secs()).ok()?).ok()
 }
 
-fn from_local(local: &Zoned) -> Option<Timestamp> {
+fn from_local(local: &ZonedDateTime) -> Option<Timestamp> {
     let time = Timestamp::from_secs(u64::try_from(local.timestamp().as_second()).ok()?);
     (time < Timestamp::MAX).then_some(time)
 }
@@ -100,8 +101,9 @@ fn parse_cron(text: &str) -> Result<Cron, CalendarError> {
     if text.len() > CRON_LEN_MAX {
         return Err(refused(format!("it is longer than {CRON_LEN_MAX} characters")));
     }
-    let parsed = CronParser::builder().dom_and_dow(needs_both_days(text)).build().parse(text);
-    parsed.map_err(|_| refused(mistakes::explain(text)))
+
+    let parser = CronParser::builder().dom_and_dow(needs_both_days(text)).build();
+    parser.parse(&spelling::normalize(text)).map_err(|_| refused(mistakes::explain(text)))
 }
 
 /// Whether a date must match both the day of month and the day of week. Vixie cron requires that if

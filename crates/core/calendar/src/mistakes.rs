@@ -49,5 +49,5 @@ pub(crate) fn explain(expression: &str) -> String {
 fn is_valid(position: usize, word: &str) -> bool {
     let mut words = ["*"; FIELDS.len()];
     words[position] = word;
-    CronParser::builder().build().parse(&words.join(" ")).is_ok()
+    CronParser::builder().build().parse(&crate::spelling::normalize(&words.join(" "))).is_ok()
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use jiff::tz::TimeZone;
 use proptest::prelude::*;
 use types::Timestamp;
 use types::options::{Concurrency, MissedRuns, Schedule};
@@ -14,9 +15,9 @@ fn calendar(cron: &str, zone: &str) -> Calendar {
 }
 
 /// Builds a timestamp from a date and time in UTC.
-fn at(year: i32, month: u32, day: u32, hour: u32, minute: u32) -> Timestamp {
-    let date = chrono::NaiveDate::from_ymd_opt(year, month, day).unwrap();
-    let secs = date.and_hms_opt(hour, minute, 0).unwrap().and_utc().timestamp();
+fn at(year: i16, month: i8, day: i8, hour: i8, minute: i8) -> Timestamp {
+    let time = jiff::civil::datetime(year, month, day, hour, minute, 0, 0);
+    let secs = TimeZone::UTC.to_timestamp(time).unwrap().as_second();
     Timestamp::from_secs(u64::try_from(secs).unwrap())
 }
 
@@ -39,6 +40,11 @@ fn unusual_expressions_that_releases_have_stored_keep_their_meaning() {
         ("0 0 5, * *", at(2026, 2, 5, 0, 0)),
         ("0 0 * * 1,L", at(2026, 2, 2, 0, 0)),
         ("0 0 0 1 1 * */2", at(2027, 1, 1, 0, 0)),
+        ("0 0 * * SUN-SUN", at(2026, 1, 31, 0, 0)),
+        ("0 0 * * jan", at(2026, 2, 2, 0, 0)),
+        ("0 0 L,LW * *", at(2026, 2, 27, 0, 0)),
+        ("0 0 5 * L", at(2026, 2, 5, 0, 0)),
+        ("0 0 * * 5#2L", at(2026, 2, 27, 0, 0)),
     ] {
         assert_eq!(calendar(cron, "").next_after(from), Some(next), "{cron}");
     }
@@ -134,6 +140,13 @@ fn due_times_follow_time_zone() {
     assert_eq!(next("America/New_York"), Some(at(2026, 7, 1, 13, 0)));
     assert_eq!(next("Asia/Kathmandu"), Some(at(2026, 7, 1, 3, 15)));
     assert_eq!(next("UTC"), next(""));
+}
+
+#[test]
+fn time_zones_have_current_rules() {
+    // British Columbia has kept its summer time since 2026.
+    let due = calendar("0 3 15 1 *", "America/Vancouver").next_after(at(2027, 1, 1, 0, 0));
+    assert_eq!(due, Some(at(2027, 1, 15, 10, 0)));
 }
 
 fn field(max: u32) -> impl Strategy<Value = String> {
