@@ -45,8 +45,11 @@ impl Release {
     /// The release that introduced feature level 6.
     pub const V0_6_0: Self = Self { version: "0.6.0", level: 6, commit: "c507ca2d" };
 
+    /// The release that introduced feature level 7.
+    pub const V0_7_0: Self = Self { version: "0.7.0", level: 7, commit: "16c40bdd" };
+
     /// The latest release whose version is lower than this build's.
-    pub const LAST: Self = Self::V0_6_0;
+    pub const LAST: Self = Self::V0_7_0;
 
     /// The directory with the state that it stored, which is part of the repository.
     pub fn fixture(self) -> PathBuf {

@@ -1,4 +1,6 @@
 //! What each release stored opens whole. `integration/fixtures/README.md` describes the parts.
+//!
+//! The gate opens a manager of every release, and some other parts. The soak opens the rest.
 
 use std::process::Command;
 
@@ -6,12 +8,37 @@ use anyhow::{Result, ensure};
 use integration::{Binaries, Release, loopback_dir, program_or_skip};
 use types::level::NEWEST;
 
-fn opens(release: Release, part: &str) -> Result<()> {
+/// The parts whose state names outside servers, which a test must not contact.
+const ISOLATED: [&str; 7] = ["site", "app", "ops", "ship", "kit", "team", "pair"];
+
+/// The parts whose state expires, so that they need the clock of the day on which it was stored.
+const EXPIRING: [&str; 5] = ["ops", "ship", "kit", "team", "pair"];
+
+fn can_open(part: &str) -> Result<bool> {
+    let can_isolate = || {
+        let mut unshare = Command::new("unshare");
+        let output = unshare.args(["-rnm", "ip", "link", "set", "lo", "up"]).output();
+        output.is_ok_and(|output| output.status.success())
+    };
+
+    Ok((!ISOLATED.contains(&part)
+        || test_skip::require(can_isolate(), "needs user namespaces and iproute2"))
+        && (!EXPIRING.contains(&part) || program_or_skip("faketime")?.is_some())
+        && (part != "kit" || program_or_skip("restic")?.is_some()))
+}
+
+/// Opens a part, after the programs of `through` have raised it to their level.
+fn opens_after(release: Release, part: &str, through: Option<&Binaries>) -> Result<()> {
+    if !can_open(part)? {
+        return Ok(());
+    }
+
     let fixture = release.fixture();
     let done = Command::new(fixture.with_file_name("open.sh"))
         .args([&fixture, Binaries::built()?.dir()])
         .arg(part)
         .env("RAISE_TO", NEWEST.to_string())
+        .envs(through.map(|programs| ("THROUGH", programs.dir())))
         .env("TMPDIR", loopback_dir())
         .output()?;
     let output = [done.stdout, done.stderr].concat();
@@ -19,249 +46,56 @@ fn opens(release: Release, part: &str) -> Result<()> {
     Ok(())
 }
 
-/// Opens a part whose state names outside servers, which a test must not contact.
-fn opens_in_namespace(release: Release, part: &str) -> Result<()> {
-    let unshare = Command::new("unshare").args(["-rnm", "ip", "link", "set", "lo", "up"]).output();
-    let can_isolate = unshare.is_ok_and(|output| output.status.success());
-    if !test_skip::require(can_isolate, "needs user namespaces and iproute2") {
+fn opens_after_the_last_release(release: Release, part: &str) -> Result<()> {
+    let Some(last) = Release::LAST.programs()? else {
         return Ok(());
-    }
-
-    opens(release, part)
-}
-
-/// Opens a part whose state expires, with the clock of the day on which it was stored.
-fn opens_at_its_time(release: Release, part: &str) -> Result<()> {
-    if !test_skip::require(Command::new("faketime").output().is_ok(), "needs faketime") {
-        return Ok(());
-    }
-
-    opens_in_namespace(release, part)
+    };
+    opens_after(release, part, Some(&last))
 }
 
 #[test]
-fn a_manager_of_0_1_0_opens_before_and_after_the_level_rises() -> Result<()> {
-    opens(Release::V0_1_0, "alone")
+#[ignore = "soak: opens a state twice"]
+fn a_manager_of_0_3_0_that_the_last_release_has_raised_opens() -> Result<()> {
+    opens_after_the_last_release(Release::V0_3_0, "alone")
 }
 
 #[test]
-#[ignore = "soak: compares the state of three managers; the gate opens one of them"]
-fn a_cluster_of_0_1_0_restarts() -> Result<()> {
-    opens(Release::V0_1_0, "all")
+#[ignore = "soak: opens a state twice"]
+fn a_site_of_0_3_0_that_the_last_release_has_raised_opens() -> Result<()> {
+    opens_after_the_last_release(Release::V0_3_0, "site")
 }
 
-#[test]
-fn an_agent_of_0_1_0_keeps_its_tasks_and_logs() -> Result<()> {
-    opens(Release::V0_1_0, "agent")
+/// Declares a module for each release, with a test for each part of its fixture.
+macro_rules! fixtures {
+    ($($module:ident: $release:expr, gate [$($gate:ident),*], soak [$($soak:ident),*];)*) => {$(
+        mod $module {
+            use super::*;
+
+            $(
+                #[test]
+                fn $gate() -> Result<()> {
+                    opens_after($release, stringify!($gate), None)
+                }
+            )*
+            $(
+                #[test]
+                #[ignore = "soak: compares a large state several times"]
+                fn $soak() -> Result<()> {
+                    opens_after($release, stringify!($soak), None)
+                }
+            )*
+        }
+    )*};
 }
 
-#[test]
-fn a_manager_of_0_2_0_opens_before_and_after_the_level_rises() -> Result<()> {
-    opens(Release::V0_2_0, "alone")
-}
-
-#[test]
-#[ignore = "soak: compares the state of three managers; the gate opens one of them"]
-fn a_cluster_of_0_2_0_restarts() -> Result<()> {
-    opens(Release::V0_2_0, "all")
-}
-
-#[test]
-#[ignore = "soak: the gate opens the agents of the first and the last release"]
-fn an_agent_of_0_2_0_keeps_its_tasks_and_logs() -> Result<()> {
-    opens(Release::V0_2_0, "agent")
-}
-
-#[test]
-fn backups_of_0_2_0_are_restored() -> Result<()> {
-    opens(Release::V0_2_0, "backup")
-}
-
-#[test]
-fn locked_managers_of_0_2_0_finish_the_rotation_of_their_root() -> Result<()> {
-    opens(Release::V0_2_0, "locked")
-}
-
-#[test]
-fn a_manager_of_0_3_0_opens_before_and_after_the_level_rises() -> Result<()> {
-    opens(Release::V0_3_0, "alone")
-}
-
-#[test]
-#[ignore = "soak: compares the state of three managers; the gate opens one of them"]
-fn a_cluster_of_0_3_0_restarts() -> Result<()> {
-    opens(Release::V0_3_0, "all")
-}
-
-#[test]
-#[ignore = "soak: the gate opens the agents of the first and the last release"]
-fn an_agent_of_0_3_0_keeps_its_tasks_and_logs() -> Result<()> {
-    opens(Release::V0_3_0, "agent")
-}
-
-#[test]
-#[ignore = "soak: the gate restores the backup of the site"]
-fn backups_of_0_3_0_are_restored() -> Result<()> {
-    opens(Release::V0_3_0, "backup")
-}
-
-#[test]
-#[ignore = "soak: the gate unlocks the managers of 0.2.0"]
-fn locked_managers_of_0_3_0_finish_the_rotation_of_their_root() -> Result<()> {
-    opens(Release::V0_3_0, "locked")
-}
-
-#[test]
-fn a_site_of_0_3_0_keeps_its_volumes_routes_and_users() -> Result<()> {
-    opens_in_namespace(Release::V0_3_0, "site")
-}
-
-#[test]
-fn a_manager_of_0_4_0_opens_before_and_after_the_level_rises() -> Result<()> {
-    opens(Release::V0_4_0, "alone")
-}
-
-#[test]
-#[ignore = "soak: compares the state of three managers; the gate opens one of them"]
-fn a_cluster_of_0_4_0_restarts() -> Result<()> {
-    opens(Release::V0_4_0, "all")
-}
-
-#[test]
-#[ignore = "soak: the gate opens the agents of the first and the last release"]
-fn an_agent_of_0_4_0_keeps_its_tasks_and_logs() -> Result<()> {
-    opens(Release::V0_4_0, "agent")
-}
-
-#[test]
-#[ignore = "soak: the gate restores the backup of the site"]
-fn backups_of_0_4_0_are_restored() -> Result<()> {
-    opens(Release::V0_4_0, "backup")
-}
-
-#[test]
-#[ignore = "soak: the gate unlocks the managers of 0.2.0"]
-fn locked_managers_of_0_4_0_finish_the_rotation_of_their_root() -> Result<()> {
-    opens(Release::V0_4_0, "locked")
-}
-
-#[test]
-#[ignore = "soak: the gate opens the site of 0.3.0"]
-fn a_site_of_0_4_0_keeps_its_volumes_routes_and_users() -> Result<()> {
-    opens_in_namespace(Release::V0_4_0, "site")
-}
-
-#[test]
-#[ignore = "soak: the gate opens the projects of the last release"]
-fn projects_of_0_4_0_keep_their_releases_middleware_and_credentials() -> Result<()> {
-    opens_in_namespace(Release::V0_4_0, "app")
-}
-
-#[test]
-fn a_manager_of_0_5_0_opens_before_and_after_the_level_rises() -> Result<()> {
-    opens(Release::V0_5_0, "alone")
-}
-
-#[test]
-#[ignore = "soak: compares the state of three managers; the gate opens one of them"]
-fn a_cluster_of_0_5_0_restarts() -> Result<()> {
-    opens(Release::V0_5_0, "all")
-}
-
-#[test]
-#[ignore = "soak: the gate opens the agents of the first and the last release"]
-fn an_agent_of_0_5_0_keeps_its_tasks_and_logs() -> Result<()> {
-    opens(Release::V0_5_0, "agent")
-}
-
-#[test]
-#[ignore = "soak: the gate restores the backup of the site"]
-fn backups_of_0_5_0_are_restored() -> Result<()> {
-    opens(Release::V0_5_0, "backup")
-}
-
-#[test]
-#[ignore = "soak: the gate unlocks the managers of 0.2.0"]
-fn locked_managers_of_0_5_0_finish_the_rotation_of_their_root() -> Result<()> {
-    opens(Release::V0_5_0, "locked")
-}
-
-#[test]
-#[ignore = "soak: the gate opens the site of 0.3.0"]
-fn a_site_of_0_5_0_keeps_its_volumes_routes_and_users() -> Result<()> {
-    opens_in_namespace(Release::V0_5_0, "site")
-}
-
-#[test]
-#[ignore = "soak: the gate opens the projects of the last release"]
-fn projects_of_0_5_0_keep_their_releases_middleware_and_credentials() -> Result<()> {
-    opens_in_namespace(Release::V0_5_0, "app")
-}
-
-#[test]
-#[ignore = "soak: the gate opens the history of the last release"]
-fn a_manager_of_0_5_0_keeps_its_history_snapshots_and_receivers() -> Result<()> {
-    opens_at_its_time(Release::V0_5_0, "ops")
-}
-
-#[test]
-fn a_manager_of_0_6_0_opens_before_and_after_the_level_rises() -> Result<()> {
-    opens(Release::V0_6_0, "alone")
-}
-
-#[test]
-#[ignore = "soak: compares the state of three managers; the gate opens one of them"]
-fn a_cluster_of_0_6_0_restarts() -> Result<()> {
-    opens(Release::V0_6_0, "all")
-}
-
-#[test]
-fn an_agent_of_0_6_0_keeps_its_tasks_and_logs() -> Result<()> {
-    opens(Release::V0_6_0, "agent")
-}
-
-#[test]
-#[ignore = "soak: the gate restores the backup of the site"]
-fn backups_of_0_6_0_are_restored() -> Result<()> {
-    opens(Release::V0_6_0, "backup")
-}
-
-#[test]
-#[ignore = "soak: the gate unlocks the managers of 0.2.0"]
-fn locked_managers_of_0_6_0_finish_the_rotation_of_their_root() -> Result<()> {
-    opens(Release::V0_6_0, "locked")
-}
-
-#[test]
-#[ignore = "soak: the gate opens the site of 0.3.0"]
-fn a_site_of_0_6_0_keeps_its_volumes_routes_and_users() -> Result<()> {
-    opens_in_namespace(Release::V0_6_0, "site")
-}
-
-#[test]
-#[ignore = "soak: compares a large state several times"]
-fn projects_of_0_6_0_keep_their_releases_middleware_and_credentials() -> Result<()> {
-    opens_in_namespace(Release::V0_6_0, "app")
-}
-
-#[test]
-#[ignore = "soak: compares a large state several times"]
-fn a_manager_of_0_6_0_keeps_its_history_snapshots_and_receivers() -> Result<()> {
-    opens_at_its_time(Release::V0_6_0, "ops")
-}
-
-#[test]
-#[ignore = "soak: compares a large state several times"]
-fn a_manager_of_0_6_0_keeps_its_git_sources_variables_and_previews() -> Result<()> {
-    opens_at_its_time(Release::V0_6_0, "ship")
-}
-
-#[test]
-#[ignore = "soak: restores the state of the part `ship` with restic"]
-fn a_recovery_kit_of_0_6_0_is_restored() -> Result<()> {
-    if program_or_skip("restic")?.is_none() {
-        return Ok(());
-    }
-
-    opens_at_its_time(Release::V0_6_0, "kit")
+fixtures! {
+    of_0_1_0: Release::V0_1_0, gate [alone, agent], soak [all];
+    of_0_2_0: Release::V0_2_0, gate [alone, backup, locked], soak [all, agent];
+    of_0_3_0: Release::V0_3_0, gate [alone, site], soak [all, agent, backup, locked];
+    of_0_4_0: Release::V0_4_0, gate [alone], soak [all, agent, backup, locked, site, app];
+    of_0_5_0: Release::V0_5_0, gate [alone], soak [all, agent, backup, locked, site, app, ops];
+    of_0_6_0: Release::V0_6_0, gate [alone],
+        soak [all, agent, backup, locked, site, app, ops, ship, kit];
+    of_0_7_0: Release::V0_7_0, gate [alone, agent, pair],
+        soak [all, backup, locked, site, app, ops, ship, kit, team];
 }
