@@ -136,9 +136,8 @@ fn registry_config(
 /// Returns whether Docker Engine is installed. If it is, `auto` does not fall back to host
 /// processes, because tasks must not lose their isolation when the engine is briefly down.
 fn is_installed(address: &EngineAddress) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
     matches!(address, EngineAddress::Unix(socket) if socket.exists())
-        || std::env::split_paths(&path).any(|dir| dir.join("dockerd").is_file())
+        || which::which("dockerd").is_ok()
 }
 
 /// Returns the saved executor. If that is lost, existing process records imply the process

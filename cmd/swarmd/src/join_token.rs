@@ -48,15 +48,19 @@ fn hide(token: Option<&str>, is_in_arguments: bool) -> anyhow::Result<()> {
     Err(this_command(token)?.exec()).context("cannot restart without the join token")
 }
 
-/// Returns the first non-blank line, without a byte order mark or surrounding whitespace.
+/// Returns the first non-blank line, without surrounding whitespace. It does not wait for the end
+/// of the input, which may be a terminal.
 pub(crate) fn first_line(source: impl Read) -> std::io::Result<String> {
-    for line in BufReader::new(source.take(TOKEN_BYTES_MAX.into())).lines() {
-        match line?.trim_start_matches('\u{feff}').trim() {
-            "" => {}
-            token => return Ok(token.to_owned()),
+    let mut source = BufReader::new(source.take(TOKEN_BYTES_MAX.into()));
+    let mut bytes = Vec::new();
+    while source.read_until(b'\n', &mut bytes)? > 0 {
+        if text::decode(&bytes).is_ok_and(|text| !text.trim().is_empty()) {
+            break;
         }
     }
-    Ok(String::new())
+
+    let text = text::decode(&bytes)?;
+    Ok(text.trim().lines().next().unwrap_or_default().trim().to_owned())
 }
 
 /// Rebuilds the current command, with the token only on its standard input.
@@ -96,4 +100,21 @@ fn without_token(mut args: impl Iterator<Item = OsString>) -> Vec<OsString> {
         }
     }
     kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_read_as_any_editor_has_saved_it() {
+        let marked = "\u{feff}\r\n SWMTKN-1-a \r\nsecond\r\n";
+        let wide = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect();
+        let plain = b"SWMTKN-1-a".to_vec();
+
+        for saved in [plain, marked.into(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {
+            assert_eq!(first_line(saved.as_slice()).unwrap(), "SWMTKN-1-a", "{saved:?}");
+        }
+        assert!(first_line(b"K\xf6ln".as_slice()).is_err());
+    }
 }

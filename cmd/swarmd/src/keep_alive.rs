@@ -171,7 +171,6 @@ async fn run(args: &KeepAliveArgs, handover: Handover) -> anyhow::Result<()> {
     nix::unistd::dup2_stderr(File::options().write(true).open("/dev/null")?)?;
 
     let is_wanted = || fs::read_to_string(dir.join(PID_FILE)).is_ok_and(|pid| pid == own);
-    // Also detect the next daemon by its lock, because release 0.1.0 does not remove the PID file.
     let has_daemon = || StateDir::holder(dir).is_ok_and(|pid| pid.is_some() && pid != stopping);
     let until = Instant::now() + Duration::from_secs(args.seconds.into());
     let linger = loop {

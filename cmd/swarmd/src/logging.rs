@@ -2,9 +2,9 @@
 
 pub(crate) mod filter;
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -104,6 +104,10 @@ pub(crate) fn reopen_audit_log() -> io::Result<()> {
 pub(crate) fn open_log(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     let log = options.create(true).append(true).mode(LOG_MODE).open(path)?;
-    crate::compat::restrict_existing_log(&log, LOG_MODE)?;
+
+    // An existing file may have a wider mode. A device such as /dev/null must keep its own.
+    if log.metadata()?.is_file() {
+        log.set_permissions(Permissions::from_mode(LOG_MODE))?;
+    }
     Ok(log)
 }

@@ -4,7 +4,6 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod cli;
-mod compat;
 mod completion;
 mod console;
 mod detach;
@@ -76,11 +75,8 @@ fn init_or_join(
     start_options: StartOptions,
     no_systemd: bool,
 ) -> anyhow::Result<ExitCode> {
-    if !no_systemd
-        && systemd_launch::applies(common.detach, &args)
-        && let Some(code) = systemd_launch::request(&start_options.start)?
-    {
-        return Ok(code);
+    if !no_systemd && systemd_launch::applies(common.detach, &args) {
+        return systemd_launch::request(&start_options.start);
     }
     run::node(common, args, start_options)
 }

@@ -8,7 +8,7 @@ use std::io::{self, PipeReader, Read};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
-use manager_client::input::decode_lossy;
+use text::decode_lossy;
 
 use crate::{detach, join_token};
 
@@ -38,7 +38,11 @@ impl RestoreInput {
         if path.is_file() || (!path.exists() && path != Path::new(join_token::STDIN)) {
             // The reader of backups reports a file that cannot be read.
             let head = File::open(&path).and_then(|mut file| read_head(&mut file));
-            return Ok(Self { text: decode_lossy(&head.unwrap_or_default()), path, _pipe: None });
+            return Ok(Self {
+                text: decode_lossy(&head.unwrap_or_default()).into_owned(),
+                path,
+                _pipe: None,
+            });
         }
 
         if path == Path::new(join_token::STDIN) {
@@ -50,7 +54,7 @@ impl RestoreInput {
 
     fn forward(mut source: impl Read + Send + 'static) -> io::Result<Self> {
         let head = read_head(&mut source)?;
-        let text = decode_lossy(&head);
+        let text = decode_lossy(&head).into_owned();
 
         // A copy that fails looks like a file that is cut short, which its reader reports.
         let (reader, mut writer) = io::pipe()?;

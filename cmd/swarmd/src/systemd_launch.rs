@@ -93,14 +93,11 @@ pub(crate) fn applies(detach: bool, args: &NodeArgs) -> bool {
         && is_enabled()
 }
 
-/// Runs this command in the unit, and relays its output until the node is ready. Returns `None` if
-/// the unit is from an earlier release and ignores the socket.
-pub(crate) fn request(start: &Start) -> anyhow::Result<Option<ExitCode>> {
+/// Runs this command in the unit, and relays its output until the node is ready.
+pub(crate) fn request(start: &Start) -> anyhow::Result<ExitCode> {
     let connected = start_unit();
     let _gone = std::fs::remove_file(SOCKET);
-    let Some(mut stream) = connected? else {
-        return Ok(None);
-    };
+    let mut stream = connected?;
 
     let token = match start {
         Start::Join { token, .. } => Some(token.as_str()),
@@ -132,7 +129,7 @@ pub(crate) fn request(start: &Start) -> anyhow::Result<Option<ExitCode>> {
         report::print_line(line.trim_end());
         if line.starts_with(detach::READY) {
             describe();
-            return Ok(Some(exit::DONE));
+            return Ok(exit::DONE);
         }
     }
 }
@@ -143,7 +140,7 @@ fn is_setting(name: &OsStr) -> bool {
     (name.starts_with("SWARMD_") && !is_token) || name == "DOCKER_HOST"
 }
 
-fn start_unit() -> anyhow::Result<Option<UnixStream>> {
+fn start_unit() -> anyhow::Result<UnixStream> {
     let listen = || {
         let mut dirs = std::fs::DirBuilder::new();
         let dir = Path::new(SOCKET).parent().unwrap_or(Path::new("/"));
@@ -166,9 +163,8 @@ fn start_unit() -> anyhow::Result<Option<UnixStream>> {
     loop {
         let ended = systemctl.try_wait()?;
         match (listener.accept(), ended) {
-            (Ok((stream, _)), _) => return Ok(Some(stream)),
+            (Ok((stream, _)), _) => return Ok(stream),
             (Err(_), None) => std::thread::park_timeout(POLL_INTERVAL),
-            (Err(_), Some(status)) if status.success() => return Ok(None),
             (Err(_), Some(_)) => anyhow::bail!(
                 "cannot start swarmd.service\nhint: see `journalctl -u swarmd`, or add --no-systemd"
             ),

@@ -59,6 +59,7 @@ mod locks;
 mod machine_drivers;
 mod managers;
 mod members;
+mod migration;
 mod moving;
 mod node_loss;
 mod other_roots;

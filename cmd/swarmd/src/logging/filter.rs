@@ -2,7 +2,8 @@
 
 use tracing::level_filters::LevelFilter;
 
-use crate::compat;
+/// Our crates whose names begin like that of the library `raft`.
+const OWN_RAFT_CRATES: [&str; 2] = ["raft_node", "raft_store"];
 
 /// Libraries whose warnings are harmless or repeat ours. raft-engine warns of every torn write,
 /// raft of each start of a single manager, and sled of a settings file that it then writes again.
@@ -24,22 +25,24 @@ pub(super) fn directives(level: &str) -> String {
         }
         _ => level.to_owned(),
     };
-    let mut all = compat::directives_for_renamed_crates(&filter);
-    // Of two directives for one target, the later one applies, so a current name takes precedence.
+
+    // A target matches every name that begins with it, so `raft` would select these too. Of two
+    // directives for one target, the later one applies, which is the user's.
+    let mut all =
+        OWN_RAFT_CRATES.map(|name| format!("{name}={}", level_of(name, &filter))).to_vec();
     all.push(filter);
     all.join(",")
 }
 
-/// Returns the level that a filter gives to a crate. A target matches every name that begins with
-/// it, so `manager` selected `manager_store`, and `raft` must not silence `raft_node`.
-pub(crate) fn level_of<'a>(name: &str, filter: &'a str) -> &'a str {
+/// Returns the level that a filter gives to a crate, apart from a directive for the library `raft`.
+fn level_of<'a>(name: &str, filter: &'a str) -> &'a str {
     let directives = filter.split(',').map(str::trim).filter(|one| !one.is_empty());
     let directives = directives.map(|one| match one.split_once('=') {
         Some(target_and_level) => target_and_level,
         None if one.parse::<LevelFilter>().is_ok() => ("", one),
         None => (one, "trace"),
     });
-    let matching = directives.filter(|(target, _)| name.starts_with(target));
+    let matching = directives.filter(|(target, _)| *target != "raft" && name.starts_with(target));
     matching.max_by_key(|(target, _)| target.len()).map_or("off", |(_, level)| level)
 }
 
@@ -69,21 +72,15 @@ mod tests {
     }
 
     #[test]
-    fn filters_select_crates_by_their_released_and_current_names() {
+    fn a_directive_for_the_raft_library_leaves_our_crates_alone() {
         for (filter, expected) in [
             ("info", [false, true, true]),
             ("debug", [true, true, true]),
             ("warn", [false, false, false]),
             ("warn,raft=debug", [true, false, false]),
-            ("replica", [false, true, false]),
-            ("replica::a=info", [false, true, false]),
-            ("info,replica=off", [true, false, true]),
-            ("manager=info", [false, false, true]),
-            ("manager_store=off,manager=info", [false, false, false]),
+            ("info,raft=off", [false, true, true]),
             ("raft_node=info", [false, true, false]),
-            ("replicated_store=info", [false, false, true]),
-            ("info,replicated_store::a=off", [true, true, false]),
-            ("manager_store::a=info", [false, false, true]),
+            ("info,raft_store::a=off", [true, true, false]),
             ("raft_store=info", [false, false, true]),
         ] {
             let layer = EnvFilter::try_new(directives(filter)).unwrap();

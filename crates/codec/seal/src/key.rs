@@ -90,10 +90,9 @@ impl Key {
 impl std::str::FromStr for Key {
     type Err = InvalidUnlockKey;
 
-    /// Parses an unlock key, ignoring surrounding whitespace and a byte order mark.
+    /// Parses an unlock key, ignoring surrounding whitespace.
     fn from_str(text: &str) -> Result<Self, InvalidUnlockKey> {
-        let text = text.trim_start_matches('\u{feff}').trim();
-        let encoded = text.strip_prefix(PREFIX).ok_or(InvalidUnlockKey)?;
+        let encoded = text.trim().strip_prefix(PREFIX).ok_or(InvalidUnlockKey)?;
         let bytes = STANDARD_NO_PAD.decode(encoded).map_err(|_| InvalidUnlockKey)?;
         Self::from_slice(&bytes).ok_or(InvalidUnlockKey)
     }
@@ -115,7 +114,7 @@ mod tests {
     fn an_unlock_key_is_written_as_docker_writes_it() {
         let key = Key::new([0xfb; KEY_BYTES]);
         assert_eq!(key.expose_text(), TEXT);
-        assert_eq!(format!("\u{feff} {TEXT}\r\n").parse(), Ok(key));
+        assert_eq!(format!(" {TEXT}\r\n").parse(), Ok(key));
     }
 
     #[test]

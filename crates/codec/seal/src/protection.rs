@@ -1,7 +1,6 @@
 //! The cluster's configuration of encryption at rest and autolock.
 
 use types::cluster::EncryptionKey;
-use types::level::SEALED_STORAGE;
 use types::{Cluster, SecretBytes};
 
 use crate::key::Key;
@@ -36,10 +35,12 @@ pub fn set_unlock_key(cluster: &mut Cluster, key: Option<&Key>) {
 }
 
 impl KeyProtection {
-    /// Returns the cluster's configuration, or `None` if its feature level predates encryption at
-    /// rest.
+    /// Returns the cluster's configuration, or `None` if its log must stay unencrypted.
+    ///
+    /// Stored by 0.1.0, a cluster has no feature level, and its managers cannot read an encrypted
+    /// log.
     pub fn of(cluster: &Cluster) -> Option<Self> {
-        (cluster.feature_level >= SEALED_STORAGE)
+        (cluster.feature_level > 1)
             .then(|| Self { unlock_key: unlock_key(cluster), version: cluster.meta.version })
     }
 

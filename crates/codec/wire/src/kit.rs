@@ -191,7 +191,7 @@ impl Kit {
 }
 
 fn trimmed_lines(text: &str) -> impl Iterator<Item = &str> {
-    text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::trim)
+    text.split(['\n', '\r']).map(str::trim)
 }
 
 fn setting(key: &str, value: &str) -> String {
@@ -259,7 +259,7 @@ mod tests {
         #[test]
         fn a_kit_survives_the_ways_in_which_people_store_it(
             secret in "[ \"#=\\\\a-zé]{1,20}",
-            start in "\u{feff}?(# a note\n)?",
+            start in "(# a note\n)?",
             line_end in " ?(\n|\r\n|\r|\n\n)[ \t]?",
         ) {
             let kit = kit(&secret);

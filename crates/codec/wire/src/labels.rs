@@ -71,14 +71,6 @@ mod tests {
     }
 
     #[test]
-    fn a_route_that_an_older_client_has_escaped_stays_a_route() {
-        let key = "escaped.swarm.route.web".to_owned();
-        let mut labels = Labels::from([(key, "host=a.test,port=80".to_owned())]);
-        crate::compat::unescape_routes(&mut labels);
-        assert_eq!(ServiceOptions::take(&mut labels).unwrap().routes.len(), 1);
-    }
-
-    #[test]
     fn labels_of_other_tools_pass_and_misspelt_options_do_not() {
         for (key, passes) in [
             ("swarm.cronjob.schedule", true),

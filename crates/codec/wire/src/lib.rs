@@ -7,7 +7,6 @@
 //!
 //! Core crates never use the generated types. They work on the domain types of `types`.
 
-pub mod compat;
 pub mod convert;
 pub mod kit;
 pub mod labels;

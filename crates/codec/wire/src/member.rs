@@ -27,8 +27,8 @@ mod tests {
             ..Member::default()
         };
 
-        assert!(member(Reachability::Unspecified, "0.5.0").is_up());
+        assert!(member(Reachability::Unspecified, "0.8.0").is_up());
         assert!(!member(Reachability::Unspecified, "").is_up());
-        assert!(!member(Reachability::Unreachable, "0.5.0").is_up());
+        assert!(!member(Reachability::Unreachable, "0.8.0").is_up());
     }
 }

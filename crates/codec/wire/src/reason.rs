@@ -1,5 +1,5 @@
 //! Encodes task reasons and update origins. SwarmKit's messages have no fields for them, so they
-//! are carried in metadata and extra fields that stock engines and older releases ignore.
+//! are carried in metadata and extra fields that stock engines ignore.
 
 use prost::Message;
 use types::{TaskReason, TaskStatus, UpdateOrigin};
@@ -59,7 +59,9 @@ pub fn encode_status(status: &TaskStatus) -> Vec<u8> {
     bytes
 }
 
-/// Reads what [`encode_status`] or an agent of 0.1.0 wrote.
+/// Reads what [`encode_status`] wrote.
+///
+/// Stored by 0.1.0, a status has no suffix, and therefore no reason.
 pub fn decode_status(bytes: &[u8]) -> Option<TaskStatus> {
     Some(TaskStatus {
         stated_reason: of_number(v1::TaskStatusSuffix::decode(bytes).ok()?.reason),

@@ -43,7 +43,7 @@ pub struct Transaction {
 impl Transaction {
     /// Returns whether `state` has the digest that the proposer recorded, or none was recorded.
     pub fn matches_digest(&self, state: &State) -> bool {
-        self.digest.is_none_or(|digest| state.has_digest(digest))
+        self.digest.is_none_or(|digest| digest == state.digest() || !state.has_comparable_digest())
     }
 }
 

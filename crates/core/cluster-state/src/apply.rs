@@ -104,7 +104,7 @@ impl<'a> Applier<'a> {
     }
 
     fn raise(&mut self, level: u32) -> Result<(), ApplyError> {
-        let migration = self.state.migration(level);
+        let conversions = self.state.conversions(level);
         let cluster = self.state.cluster().ok_or_else(|| ApplyError::NotFound {
             kind: crate::Kind::Cluster,
             id: types::cluster::CLUSTER_NAME.to_owned(),
@@ -113,11 +113,11 @@ impl<'a> Applier<'a> {
         cluster.feature_level = level;
         self.update(&cluster.into())?;
         debug_assert_eq!(self.state.feature_level(), level, "the conversion writes the new forms");
-        migration.iter().try_for_each(|action| self.run(action))
+        conversions.iter().try_for_each(|action| self.run(action))
     }
 
     fn record_change(&mut self, change: Change) {
-        change.update_digests(&mut self.state.digests);
+        change.update_digest(&mut self.state.digest);
         if let Change::Service(diff) = &change {
             let ports = &mut self.state.ports;
             diff.old.iter().for_each(|old| ports.remove(old));

@@ -16,7 +16,7 @@ use types::{
 };
 use types::{Operation, Target};
 
-use crate::digest::Digests;
+use crate::digest::Digest;
 use crate::error::Kind;
 
 /// Bytes of content that count as one more change in a [`History`].
@@ -60,12 +60,12 @@ macro_rules! changes {
                 }
             }
 
-            /// Updates the digests of the state with this change.
-            pub(crate) fn update_digests(&self, digests: &mut Digests) {
+            /// Updates the digest of the state with this change.
+            pub(crate) fn update_digest(&self, digest: &mut Digest) {
                 match self {
                     $(Self::$kind(diff) => {
-                        diff.old.iter().for_each(|old| digests.remove(&**old));
-                        diff.new.iter().for_each(|new| digests.add(&**new));
+                        diff.old.iter().for_each(|old| digest.remove(&**old));
+                        diff.new.iter().for_each(|new| digest.add(&**new));
                     })+
                 }
             }

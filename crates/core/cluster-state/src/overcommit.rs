@@ -15,11 +15,8 @@ impl State {
         self.overcommit().max(self.overcommit_in(HIGHEST_OVERCOMMIT_LABEL))
     }
 
-    /// An earlier leader stores these labels like any others, so they count only from their level.
     fn overcommit_in(&self, label: &str) -> Overcommit {
         self.cluster()
-            .filter(|cluster| cluster.feature_level >= types::level::OVERCOMMIT)
-            .map(|cluster| Overcommit::of(&cluster.spec.annotations.labels, label))
-            .unwrap_or_default()
+            .map_or_default(|cluster| Overcommit::of(&cluster.spec.annotations.labels, label))
     }
 }

@@ -221,10 +221,7 @@ impl Draft {
     ///
     /// # Errors
     /// Fails if a guard does not hold or an action is invalid.
-    pub fn add(&mut self, mut step: Step) -> Result<(), StepError> {
-        // Drop data that the feature level cannot store. Stages cannot do this themselves, because
-        // the level may be raised after they plan.
-        self.state.fit_to_level(&mut step);
+    pub fn add(&mut self, step: Step) -> Result<(), StepError> {
         if let Some(guard) = step.guards.iter().find(|guard| !guard.holds(&self.state)) {
             return Err(StepError::Guard(*guard));
         }

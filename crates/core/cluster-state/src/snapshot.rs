@@ -114,7 +114,7 @@ impl StateBuilder {
                 if state.$table.get(row.id).is_some() {
                     return Err(LoadError::Twice(row.id.to_string()));
                 }
-                state.digests.add(&*row);
+                state.digest.add(&*row);
                 state.$table.load(row);
             }};
         }

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use types::level::STANDBY_TASKS;
 use types::{SlotKey, Task, TaskState};
 
 use crate::state::State;
@@ -16,7 +15,7 @@ impl State {
     /// addresses. If both are on one node, it may also take over the ports and reservations.
     pub fn predecessor(&self, task: &Task) -> Option<&Arc<Task>> {
         let is_held = task.desired_state == TaskState::Ready && !task.status.state.is_terminal();
-        if !is_held || self.feature_level() < STANDBY_TASKS {
+        if !is_held {
             return None;
         }
 

@@ -13,7 +13,7 @@ use types::{
     Resource, Secret, SecretId, Service, ServiceId, ServiceSpec, StoredImage, Timestamp, Volume,
 };
 
-use crate::digest::Digests;
+use crate::digest::Digest;
 use crate::ports::PortIndex;
 use crate::table::Table;
 use crate::tasks::TaskTable;
@@ -34,7 +34,7 @@ pub struct Revision {
 pub struct State {
     pub(crate) version: u64,
     pub(crate) time: Timestamp,
-    pub(crate) digests: Digests,
+    pub(crate) digest: Digest,
     pub(crate) clusters: Table<Cluster>,
     pub(crate) nodes: Table<Node>,
     pub(crate) services: Table<Service>,

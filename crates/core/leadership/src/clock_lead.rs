@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use cluster_state::State;
 use types::clock::{ClockLead, current_lead};
-use types::level::CLOCK_LEADS;
 use types::{Cluster, Timestamp};
 
 /// Up to this difference, two clocks agree.
@@ -41,7 +40,7 @@ pub fn plan(state: &State, reading: Reading) -> Option<Cluster> {
     let Reading { began, now, wall } = reading;
 
     // A leadership whose clock is behind is about to end, and the next one measures again.
-    if state.feature_level() < CLOCK_LEADS || wall.since(now) > AGREEMENT {
+    if wall.since(now) > AGREEMENT {
         return None;
     }
 
@@ -130,10 +129,9 @@ mod tests {
     }
 
     impl Machine {
-        fn new(feature_level: u32) -> Self {
+        fn new() -> Self {
             let start = Timestamp::from_secs(1_800_000_000);
-            let cluster =
-                Cluster { feature_level, ..Cluster::new(ClusterId::MIN, ClusterSpec::default()) };
+            let cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
             let state = state_with(start, [cluster.into()]);
             Self { state, true_time: start, error: 0, began: start, now: start }
         }
@@ -197,7 +195,7 @@ mod tests {
     #[test]
     fn dates_are_true_after_jumps_corrections_and_restarts() {
         for is_corrected_while_off in [false, true] {
-            let mut machine = Machine::new(CLOCK_LEADS);
+            let mut machine = Machine::new();
             let mut writes = vec![machine.write()];
 
             for days in [2, 5] {
@@ -224,7 +222,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_was_set_back_leaves_no_record() {
-        let mut machine = Machine::new(CLOCK_LEADS);
+        let mut machine = Machine::new();
         machine.set_clock(-2);
         machine.write();
         assert_eq!(machine.state.clock_leads().len(), 1);
@@ -235,24 +233,8 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_is_already_ahead_is_measured_once_its_level_allows() {
-        let mut machine = Machine::new(CLOCK_LEADS - 1);
-        let mut writes = vec![machine.write(), machine.jump(2)];
-        machine.run(DAY);
-        writes.push(machine.write());
-        machine.restart(Duration::ZERO);
-        assert_eq!(machine.state.clock_leads(), []);
-
-        let cluster = Cluster::clone(machine.state.cluster().unwrap());
-        let raised = Cluster { feature_level: CLOCK_LEADS, ..cluster };
-        machine.state = state_with(machine.state.time(), [raised.into()]);
-        writes.push(machine.write());
-        machine.assert_true_dates(&writes, PRECISION);
-    }
-
-    #[test]
     fn the_status_of_a_task_shows_that_a_lead_is_older_than_its_length() {
-        let mut machine = Machine::new(CLOCK_LEADS);
+        let mut machine = Machine::new();
         let wall = machine.true_time.plus(10 * DAY);
         let reported = Write { stamp: wall.minus(DAY), true_time: wall.minus(3 * DAY) };
 
@@ -270,7 +252,7 @@ mod tests {
 
     #[test]
     fn the_record_is_bounded_and_keeps_its_large_changes() {
-        let mut machine = Machine::new(CLOCK_LEADS);
+        let mut machine = Machine::new();
         let mut writes = vec![machine.write(), machine.jump(30), machine.write()];
         for restart in 0..100 {
             machine.restart(if restart == 7 { DAY } else { Duration::from_secs(5) });

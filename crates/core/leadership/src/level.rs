@@ -12,8 +12,6 @@ use cluster_state::{Action, State};
 use types::level::{LevelPolicy, NEWEST, POLICY_LABEL};
 use types::{NodeId, Timestamp};
 
-use crate::reserved_names;
-
 /// How long all managers must support the next level before it is raised automatically. Until then,
 /// an operator can still downgrade.
 pub const GRACE: Duration = Duration::from_secs(600);
@@ -97,11 +95,6 @@ impl LevelRaiser {
                 self.since = Some(since);
                 None
             }
-            // Reserved names must be escaped first, or the next level would read them as settings.
-            LevelStatus::AfterGrace | LevelStatus::Now if reserved_names::are_pending(head) => {
-                self.since = Some(since);
-                None
-            }
             LevelStatus::AfterGrace | LevelStatus::Now => {
                 Some(Action::Raise { level: head.feature_level() + 1 })
             }
@@ -113,12 +106,11 @@ impl LevelRaiser {
 /// The error for a version that cannot read the cluster's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster is at feature level {level} and this swarmd knows level {known}: install the \
+    "the cluster is at feature level {level}, which this swarmd does not know: install the \
      version that the managers run (`swarmctl cluster status`), then `swarmd run`"
 )]
 pub struct TooOld {
     level: u32,
-    known: u32,
 }
 
 /// Checks that a manager which supports levels up to `known` may become a raft member.
@@ -128,7 +120,7 @@ pub struct TooOld {
 pub fn admit(head: &State, known: u32) -> Result<(), TooOld> {
     let level = head.feature_level();
     if level > known {
-        return Err(TooOld { level, known });
+        return Err(TooOld { level });
     }
     Ok(())
 }
@@ -136,6 +128,7 @@ pub fn admit(head: &State, known: u32) -> Result<(), TooOld> {
 #[cfg(test)]
 mod tests {
     use cluster_state::{Draft, Step};
+    use types::level::PREVIOUS;
     use types::{Cluster, ClusterId, ClusterSpec};
 
     use super::*;
@@ -150,30 +143,34 @@ mod tests {
     }
 
     fn with(other: Option<u32>) -> [MemberLevel; 2] {
-        [Some(2), other].map(|level_max| MemberLevel { node: NodeId::MIN, level_max })
+        [Some(NEWEST), other].map(|level_max| MemberLevel { node: NodeId::MIN, level_max })
     }
 
     #[test]
     fn the_level_rises_when_all_have_known_the_next_for_the_whole_grace_period() {
-        let (state, mut rise) = (cluster(1, None), LevelRaiser::new(GRACE));
+        let (state, mut rise) = (cluster(PREVIOUS, None), LevelRaiser::new(GRACE));
         let mut look = |secs, other| rise.poll(&state, &with(other), Timestamp::from_secs(secs));
-        assert_eq!(look(0, Some(1)), None);
-        assert_eq!(look(700, Some(2)), None);
+        assert_eq!(look(0, Some(PREVIOUS)), None);
+        assert_eq!(look(700, Some(NEWEST)), None);
         assert_eq!(look(1_299, None), None);
-        assert_eq!(look(1_300, Some(3)), None, "silence begins the wait anew");
-        assert_eq!(look(1_899, Some(3)), None);
-        assert_eq!(look(1_900, Some(3)), Some(Action::Raise { level: 2 }));
+        assert_eq!(look(1_300, Some(NEWEST + 1)), None, "silence begins the wait anew");
+        assert_eq!(look(1_899, Some(NEWEST + 1)), None);
+        assert_eq!(look(1_900, Some(NEWEST + 1)), Some(Action::Raise { level: NEWEST }));
     }
 
     #[test]
     fn policy_holds_or_raises_level_within_member_support() {
-        let ahead = |policy, other| level_status(&cluster(1, Some(policy)), &with(other));
-        for held in ["hold", "1", "Hold ", ""] {
-            assert_eq!(ahead(held, Some(2)), LevelStatus::Held, "{held:?}");
+        let ahead =
+            |policy: &str, other| level_status(&cluster(PREVIOUS, Some(policy)), &with(other));
+        for held in ["hold", "1", &PREVIOUS.to_string(), "Hold ", ""] {
+            assert_eq!(ahead(held, Some(NEWEST)), LevelStatus::Held, "{held:?}");
         }
-        assert_eq!(ahead("2", Some(2)), LevelStatus::Now);
-        for other in [None, Some(1)] {
-            assert_eq!(ahead("2", other), LevelStatus::HeldBackBy(vec![with(other)[1]]));
+        assert_eq!(ahead(&NEWEST.to_string(), Some(NEWEST)), LevelStatus::Now);
+        for other in [None, Some(PREVIOUS)] {
+            assert_eq!(
+                ahead(&NEWEST.to_string(), other),
+                LevelStatus::HeldBackBy(vec![with(other)[1]])
+            );
         }
         assert_eq!(
             level_status(&cluster(NEWEST, Some("99")), &with(Some(99))),
@@ -183,7 +180,7 @@ mod tests {
 
     #[test]
     fn rejects_manager_below_cluster_level() {
-        assert_eq!(admit(&cluster(1, None), 1), Ok(()));
-        assert_eq!(admit(&cluster(2, None), 1), Err(TooOld { level: 2, known: 1 }));
+        assert_eq!(admit(&cluster(PREVIOUS, None), PREVIOUS), Ok(()));
+        assert_eq!(admit(&cluster(NEWEST, None), PREVIOUS), Err(TooOld { level: NEWEST }));
     }
 }

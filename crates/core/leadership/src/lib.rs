@@ -8,7 +8,6 @@
 //! - [`roles`], [`member`]: promotion, demotion and raft membership.
 //! - [`clock_lead`]: how far cluster time is ahead of the wall clock.
 //! - [`level`]: the feature level.
-//! - [`reserved_names`]: labels that services had before they became settings.
 //! - [`logs`]: which nodes a log subscription waits for.
 
 pub mod clock_lead;
@@ -19,7 +18,6 @@ mod lifecycle;
 pub mod logs;
 pub mod member;
 mod pipeline;
-pub mod reserved_names;
 pub mod roles;
 pub mod stages;
 pub mod witness;

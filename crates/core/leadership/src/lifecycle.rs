@@ -52,6 +52,9 @@ pub enum EndReason {
     /// A leader component exited unexpectedly.
     #[error("{0} ended by itself")]
     Lost(&'static str),
+    /// The cluster state is of an earlier release, and this manager could not migrate it.
+    #[error("cannot migrate the cluster state: {0}")]
+    NotMigrated(String),
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -80,9 +83,9 @@ impl Leadership {
 }
 
 impl EndReason {
-    /// Whether to transfer raft leadership, rather than continue without a component.
+    /// Whether to transfer raft leadership, because another manager may do better.
     pub fn transfers_leadership(&self) -> bool {
-        matches!(self, Self::Lost(_))
+        matches!(self, Self::Lost(_) | Self::NotMigrated(_))
     }
 }
 
@@ -115,7 +118,10 @@ impl LeaderLifecycle {
                 self.phase = Phase::Following;
                 None
             }
-            EndReason::Refused(_) | EndReason::Behind | EndReason::Lost(_) => {
+            EndReason::Refused(_)
+            | EndReason::Behind
+            | EndReason::Lost(_)
+            | EndReason::NotMigrated(_) => {
                 self.phase = Phase::Pausing;
                 Some(LEADERSHIP_PAUSE)
             }

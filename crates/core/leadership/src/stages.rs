@@ -9,15 +9,11 @@ use volume_claims::{ClaimKeeper, GenerationKeeper};
 use volume_operations::BackupController;
 use volume_replication::ReplicationKeeper;
 
-use crate::reserved_names::NameEscaper;
-
 /// Identifies a stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StageKind {
     /// Carries out releases. It needs the rules of the control API, so `releases` adds it.
     ReleaseKeeper,
-    /// Escapes the labels and port names that a service had before they were reserved.
-    NameEscaper,
     /// Updates volume claims.
     ClaimKeeper,
     /// Keeps claims on the current copies of their volumes.
@@ -60,7 +56,6 @@ impl StageKind {
     pub fn name(self) -> &'static str {
         match self {
             Self::ReleaseKeeper => "release keeper",
-            Self::NameEscaper => "name escaper",
             Self::ClaimKeeper => "claim keeper",
             Self::GenerationKeeper => "generation keeper",
             Self::ReplicationKeeper => "mirror keeper",
@@ -95,7 +90,6 @@ macro_rules! stage {
     };
 }
 
-stage!(NameEscaper);
 stage!(ClaimKeeper, entropy);
 stage!(GenerationKeeper);
 stage!(ReplicationKeeper, entropy);
@@ -120,7 +114,6 @@ pub fn create_with(
     roll_back: Option<RollBack>,
 ) -> Vec<Box<dyn Stage>> {
     vec![
-        Box::new(NameEscaper::new(view)),
         Box::new(ClaimKeeper::new(view, now)),
         Box::new(GenerationKeeper::new(view, now)),
         Box::new(ReplicationKeeper::new(view, now)),

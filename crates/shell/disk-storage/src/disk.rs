@@ -69,6 +69,8 @@ pub fn read_small_file(path: &Path) -> Result<Option<Vec<u8>>, SmallFileError> {
 }
 
 /// Writes raw bytes under a temporary name, syncs, renames, syncs the directory.
+///
+/// The temporary name is fixed, so that the key store can delete keys that a crash has left there.
 pub(crate) fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
     let dir = parent(path);
     let temporary = temporary(path);

@@ -26,4 +26,6 @@ pub use snapshot::{
     DamagedSnapshot, SnapshotError, SnapshotFile, SnapshotId, SnapshotInfo, SnapshotPayload,
     SnapshotReceiver, SnapshotStore, SnapshotWriter,
 };
-pub use state_dir::{FORMAT_VERSION, StateDir, StateDirError, raise_format, retired_logs};
+pub use state_dir::{
+    FORMAT_VERSION, StateDir, StateDirError, UPGRADE_BACKUPS, raise_format, retired_logs,
+};

@@ -15,12 +15,10 @@
 //! The content of the small files is opaque here. Retired state is renamed, not deleted, because an
 //! operator may still need it.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-
-use nix::fcntl::{Flock, FlockArg};
 
 use crate::disk::{self, SmallFileError};
 use crate::key_store::{KEYS_FILE, KeyStore};
@@ -41,6 +39,9 @@ const RETIRED_LOG: &str = "raft.retired";
 
 /// The name prefix of directories that hold the state replaced by a restore.
 const REPLACED_STATE: &str = "state.replaced";
+
+/// The directory in which a leader saves the cluster state before it migrates it.
+pub const UPGRADE_BACKUPS: &str = "state.before-upgrade";
 
 /// Why a state directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -118,7 +119,14 @@ pub enum StateDirError {
 pub struct StateDir {
     root: PathBuf,
     key_store: KeyStore,
-    _lock: Flock<File>,
+    lock: File,
+}
+
+impl Drop for StateDir {
+    fn drop(&mut self) {
+        // Closing would not release the lock while a child that is being started shares the file.
+        let _released = self.lock.unlock();
+    }
 }
 
 // === impl StateDir ===
@@ -134,7 +142,7 @@ impl StateDir {
             create_private_dir(&root.join(dir))?;
         }
         disk::sync_dir(&root).map_err(|source| io_error(&root, source))?;
-        Ok(Self { key_store: KeyStore::open(&root)?, root, _lock: lock })
+        Ok(Self { key_store: KeyStore::open(&root)?, root, lock })
     }
 
     /// Returns the PID of the process that holds the directory. This does not try the lock, which
@@ -161,6 +169,11 @@ impl StateDir {
     /// The directory itself.
     pub fn root(&self) -> &Path {
         &self.root
+    }
+
+    /// Returns the directory's format version.
+    pub fn format(&self) -> Result<u32, StateDirError> {
+        check_version(&self.root)
     }
 
     /// Returns the store of the data encryption keys.
@@ -308,9 +321,10 @@ impl StateDir {
     }
 }
 
-/// Lists the retired logs under `root`, including state that a restore has replaced.
+/// Lists the directories under `root` that hold earlier copies of the cluster state: retired logs,
+/// state that a restore has replaced, and the backups before a migration.
 pub fn retired_logs(root: &Path) -> io::Result<Vec<PathBuf>> {
-    entries_named(root, &[RETIRED_LOG, REPLACED_STATE])
+    entries_named(root, &[RETIRED_LOG, REPLACED_STATE, UPGRADE_BACKUPS])
 }
 
 fn entries_named(root: &Path, prefixes: &[&str]) -> io::Result<Vec<PathBuf>> {
@@ -353,9 +367,9 @@ fn create_private_dir(path: &Path) -> Result<(), StateDirError> {
         .map_err(|source| write_error(path, source))
 }
 
-fn take_lock(root: &Path) -> Result<Flock<File>, StateDirError> {
+fn take_lock(root: &Path) -> Result<File, StateDirError> {
     let path = root.join(LOCK_FILE);
-    let file = OpenOptions::new()
+    let mut lock = OpenOptions::new()
         .read(true)
         .write(true)
         .create(true)
@@ -364,16 +378,16 @@ fn take_lock(root: &Path) -> Result<Flock<File>, StateDirError> {
         .open(&path)
         .map_err(|source| write_error(root, source))?;
 
-    let mut lock = match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-        Ok(lock) => lock,
-        Err((mut file, nix::errno::Errno::EWOULDBLOCK)) => {
+    match lock.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => {
             let mut pid = String::new();
-            let known = file.read_to_string(&mut pid).is_ok() && !pid.trim().is_empty();
+            let known = lock.read_to_string(&mut pid).is_ok() && !pid.trim().is_empty();
             let pid = if known { pid.trim().to_owned() } else { "unknown".to_owned() };
             return Err(StateDirError::InUse { path: root.to_owned(), pid });
         }
-        Err((_, errno)) => return Err(io_error(root, errno.into())),
-    };
+        Err(TryLockError::Error(source)) => return Err(io_error(root, source)),
+    }
 
     let written = lock
         .set_len(0)

@@ -4,7 +4,7 @@ use cluster_state::State;
 use leadership::level::{GRACE, LevelStatus, MemberLevel, level_status};
 use raft_store::peer_status;
 use raft_store::quorum::Quorum;
-use types::level::{NEWEST, OLDEST};
+use types::level::{NEWEST, PREVIOUS};
 
 /// The metadata key of a join request for the newest level that the caller supports.
 const LEVEL_MAX: &str = "swarm-feature-level-max";
@@ -19,7 +19,7 @@ pub(crate) fn request_with_level<T>(message: T) -> tonic::Request<T> {
 /// Returns the newest level that a caller supports.
 pub(crate) fn caller_level<T>(request: &tonic::Request<T>) -> u32 {
     let value = request.metadata().get(LEVEL_MAX);
-    value.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(OLDEST)
+    value.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or_default()
 }
 
 /// Returns the newest level that each manager supports.
@@ -34,11 +34,19 @@ pub(crate) fn member_levels(quorum: &dyn Quorum) -> Vec<MemberLevel> {
 
 /// Explains why the cluster is not at the newest level. Returns an empty string if it is.
 pub(crate) fn waits_for(state: &State, quorum: &dyn Quorum) -> String {
+    if state.awaits_migration() {
+        return format!(
+            "rises to {PREVIOUS} once a manager of this version leads, most managers run {} or \
+             later, and the leader has room for a backup of the cluster state",
+            types::previous::RELEASE
+        );
+    }
+
     let next = state.feature_level() + 1;
     let describe_member = |member: &MemberLevel| {
         let name = peer_status::name(state, member.node);
         match member.level_max {
-            Some(level) => format!("{name} (knows level {level}: upgrade it)"),
+            Some(_) => format!("{name} (does not know level {next}: upgrade it)"),
             None => format!("{name} (does not answer: start it, or `swarmctl node demote` it)"),
         }
     };

@@ -14,6 +14,7 @@ mod down_nodes;
 mod feature_level;
 mod learners;
 mod log_access;
+mod migration;
 pub mod one_offs;
 pub mod pipeline;
 mod reboots;
@@ -22,6 +23,7 @@ mod roles;
 mod root_rotation;
 mod witness;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -95,6 +97,8 @@ pub struct Leader {
     pub advertise_addr: String,
     /// The members that advertise a different address from the one in the log.
     pub moved: watch::Receiver<Addresses>,
+    /// The node's state directory.
+    pub state_dir: PathBuf,
     /// The initial objects of a new cluster.
     pub seed: Option<Seed>,
     /// Whether this manager has forced a new cluster, and has yet to record that.
@@ -121,7 +125,11 @@ impl Leader {
             let Some(end) = end else {
                 return tracing::info!(term, why = %"the manager stops", "leadership ended");
             };
-            tracing::info!(term, why = %end, "leadership ended");
+            if matches!(end, EndReason::NotMigrated(_)) {
+                tracing::error!(term, why = %end, "leadership ended");
+            } else {
+                tracing::info!(term, why = %end, "leadership ended");
+            }
 
             if end.transfers_leadership()
                 && let Err(why) = self.quorum.transfer(None).await
@@ -151,6 +159,17 @@ impl Leader {
     async fn lead(&self, leadership: Leadership, stop: &CancellationToken) -> Option<EndReason> {
         let _guard = StepDownGuard::begin(&self.store, leadership);
         self.logs.reset();
+
+        let migrate = migration::run(&self.store, &*self.quorum, leadership, &self.state_dir);
+        let migrated = tokio::select! {
+            migrated = migrate => migrated,
+            () = wait_until_deposed(self.handle.status(), leadership) => Err(EndReason::Deposed),
+            () = stop.cancelled() => return None,
+        };
+        if let Err(end) = migrated {
+            return Some(end);
+        }
+
         if let Err(why) = seed::bootstrap(&self.store, self.seed.as_ref(), self.own).await {
             return Some(EndReason::Refused(why));
         }

@@ -441,6 +441,7 @@ impl Manager {
             own: config.node_id,
             advertise_addr: config.advertise_addr.clone(),
             moved,
+            state_dir: config.key_store.root().to_owned(),
             is_forced: matches!(config.origin, Origin::ForceNewCluster(_)).into(),
             seed: seed_of(config.origin),
             ready,

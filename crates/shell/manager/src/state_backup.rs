@@ -59,18 +59,23 @@ impl Throttle {
     }
 }
 
+/// Returns the header of a backup that is taken now.
+pub(crate) fn header(quorum: &dyn Quorum) -> Header {
+    Header {
+        taken_at: clock::now(),
+        term: quorum.raft_status().term,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        managers: quorum.members().into_iter().map(|member| member.addr).collect(),
+    }
+}
+
 /// Streams a backup of `state`. A state is immutable, so this blocks no writes.
 pub(crate) fn chunks(
     state: Arc<State>,
     store: &Arc<ReplicatedStore>,
     quorum: &dyn Quorum,
 ) -> Chunks {
-    let header = Header {
-        taken_at: clock::now(),
-        term: quorum.raft_status().term,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        managers: quorum.members().into_iter().map(|member| member.addr).collect(),
-    };
+    let header = header(quorum);
 
     let (out, chunks) = mpsc::channel::<(_, Duration)>(QUEUE);
     let mut throttle = Throttle { version: state.version(), changed_at: None };
@@ -96,8 +101,8 @@ pub(crate) fn chunks(
     }))
 }
 
-/// Returns the state of a backup with `node` as a manager. For a drill, `seed` replaces the cluster
-/// ID, root CA and join tokens, so that no node of the original cluster can connect.
+/// Returns the migrated state of a backup with `node` as a manager. For a drill, `seed` replaces
+/// the cluster ID, root CA and join tokens, so that no node of the original cluster can connect.
 ///
 /// # Errors
 /// If the changes cannot be applied to the state.
@@ -110,7 +115,7 @@ pub fn restored_state(
     let drill = seed.map(seed::initial_cluster).map(|cluster| (cluster.id, cluster.root_ca));
     let chain = node.chain.pem().as_bytes();
     let manager = recovery::first_manager(node.identity.node_id, chain, availability);
-    recovery::restored(state, manager, drill, clock::now())
+    recovery::restored(&migration::migrated(state)?, manager, drill, clock::now())
 }
 
 /// Writes a raft log that contains `state` and has `node` at `addr` as its only member.

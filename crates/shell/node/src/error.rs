@@ -46,6 +46,17 @@ pub enum NodeError {
          name one with `swarmd run --manager HOST:PORT`, and its tasks keep running"
     )]
     NoManager,
+    /// Running nodes are too old for a rolling upgrade to this version.
+    #[error(
+        "cannot start: {}, and this version runs only beside {last} or later; nothing was changed\n\
+         hint: upgrade all nodes to {last} first, beginning with this one, or stop swarmd on all \
+         nodes and then start them with this version",
+        .outdated.join(", "), last = types::previous::RELEASE
+    )]
+    UnsupportedUpgrade {
+        /// The nodes, each with its version.
+        outdated: Vec<String>,
+    },
     /// The replicated log has lost data.
     #[error("{damage}; {remedy}")]
     DamagedLog {

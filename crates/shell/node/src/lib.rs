@@ -28,6 +28,7 @@ mod next_kernel;
 mod node;
 mod not_ready;
 mod observability;
+mod previous;
 mod prometheus;
 mod reader;
 mod reboot;

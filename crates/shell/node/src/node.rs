@@ -25,7 +25,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use transport::{Credentials, Leader, LocalListener};
+use transport::{Credentials, Dialer, Leader, LocalListener};
 use types::node::{NodeDescription, TlsInfo};
 use types::{Capability, ClusterId, EngineLabel, NodeId, NodeRole};
 
@@ -44,7 +44,7 @@ use crate::recovery::{locked, repair};
 use crate::saved_state::SavedState;
 use crate::supervisor::Supervisor;
 use crate::volumes::{replication, runner::VolumeRunner};
-use crate::{data_path, ingress};
+use crate::{data_path, ingress, previous};
 
 /// How long a new node may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -279,7 +279,12 @@ async fn resume(
 
     let node_id = credentials.identity.node_id;
     if credentials.identity.role == NodeRole::Manager && force.is_none() {
-        clock_skew::check_manager(saved.others(node_id)).await?;
+        let others = saved.others(node_id);
+        let dialer = Dialer::member(Credentials::new(credentials.clone())?);
+        tokio::try_join!(
+            clock_skew::check_manager(others.clone()),
+            Box::pin(previous::check_running_nodes(dir.format()?, &dialer, &others)),
+        )?;
     }
 
     let mut managers: Vec<_> = saved.peers().collect();
@@ -413,7 +418,8 @@ fn description_amender(
         }
 
         if config.executor.is_local() {
-            description.engine.plugins.extend([Capability::Routes, Capability::ExtendedRoutes]);
+            description.engine.plugins.push(Capability::Routes);
+            description.engine.plugins.push(types::previous::extended_routes());
         }
         if config.plane.get().is_some() {
             description.engine.plugins.push(Capability::TunneledHop);

@@ -64,7 +64,7 @@ impl Reader {
     /// Puts the stored registry login back into an update that was built from the masked state.
     /// The request is then for the leader only, and must not be shown to the peer.
     pub fn restore_registry_login(&self, request: &mut wire::api::UpdateServiceRequest) {
-        control::compat::restore_login(&self.store.state(), request);
+        control::service::restore_login(&self.store.state(), request);
     }
 
     /// Returns the store itself, if nothing is hidden from the peer.

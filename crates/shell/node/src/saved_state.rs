@@ -14,9 +14,8 @@ use crate::error::NodeError;
 /// The file in the state directory that holds [`SavedState`].
 ///
 /// Despite its name, it is not plain JSON: a format number and a checksum take the first five bytes
-/// (`tail -c +6 state.json | jq` reads it). Release 0.1.0 would treat plain JSON as damaged, and a
-/// worker that is downgraded to it could not be given a manager's address. A second, plain file
-/// would invite edits that have no effect. Use the flags of `swarmd run` to change it.
+/// (`tail -c +6 state.json | jq` reads it). A plain file would invite edits that have no
+/// effect while the node runs. Use the flags of `swarmd run` to change it.
 pub(crate) const STATE_FILE: &str = "state.json";
 
 /// The state that a node saves across restarts.

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use rpc::compat;
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tonic::Status;
 use tonic::transport::Channel;
+use tonic::{Code, Status};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The retry delay if the managers run a release that lacks the call.
-const OLD_MANAGER_PAUSE: Duration = Duration::from_secs(15);
+/// The retry delay after a call that this node may not make.
+const DENIED_PAUSE: Duration = Duration::from_secs(15);
 
 /// The channel of the agent's session, or `None` while it has no session.
 pub(crate) type Session = watch::Receiver<Option<Channel>>;
@@ -28,8 +27,8 @@ pub(crate) async fn with_each_session<F: Future<Output = Result<(), Status>>>(
                 return std::future::pending().await;
             };
             let ended = Box::pin(work(channel)).await;
-            let is_unsupported = ended.is_err_and(|status| compat::is_unknown_or_denied(&status));
-            sleep(if is_unsupported { OLD_MANAGER_PAUSE } else { RETRY_PAUSE }).await;
+            let is_denied = ended.is_err_and(|status| status.code() == Code::PermissionDenied);
+            sleep(if is_denied { DENIED_PAUSE } else { RETRY_PAUSE }).await;
         };
 
         tokio::select! {

@@ -252,7 +252,8 @@ impl ReplicatedStore {
     /// Drafts a transaction with `edit`, proposes it and waits until it is committed.
     ///
     /// # Errors
-    /// If this manager is not the leader, `edit` fails, or the transaction does not commit.
+    /// If this manager is not the leader or has yet to migrate the state, `edit` fails, or the
+    /// transaction does not commit.
     pub async fn write<R, E>(
         &self,
         edit: impl FnOnce(&mut Draft) -> Result<R, E>,
@@ -319,6 +320,11 @@ impl ReplicatedStore {
     ) -> Result<Option<DraftResult<R, E>>, WriteError<E>> {
         let mut guard = self.leading();
         let leading = guard.as_mut().ok_or(WriteError::NotLeader)?;
+
+        // A write in today's forms would stop the managers that check it against the old level.
+        if leading.core.head().awaits_migration() {
+            return Err(WriteError::NotLeader);
+        }
         let Some(mut draft) = leading.core.draft(leading.clock.now()) else {
             return Ok(None);
         };

@@ -42,8 +42,7 @@ impl ManagerReport {
         let own = status.members.into_iter().find(|m| m.node_id == status.node_id)?;
         Some(Self {
             version: status.version,
-            // Releases at the oldest level do not report one.
-            level_max: own.feature_level_max.max(types::level::OLDEST),
+            level_max: own.feature_level_max,
             disk: status.disk,
             problems: own.problems,
             user_addresses: own.user_addresses,

@@ -15,6 +15,7 @@ mod mount;
 mod network;
 mod node;
 mod overlay;
+mod previous;
 mod resource;
 mod resources;
 mod secret;

@@ -9,12 +9,11 @@ use std::sync::Arc;
 use overlay::{
     Backend, DirectoryEntry, MeshNode, MeshUpdate, NetworkUpdate, Reservation, ReservedNames,
 };
-use types::service::{Endpoint, PortConfig};
+use types::service::Endpoint;
 use types::{Attachment, Network, NodeId, TaskId};
 
-use super::{ConvertError, Problem, Result, id, list, message, required};
+use super::{ConvertError, Problem, Result, id, list, message, previous, required};
 use crate::swarm::v1::{self, mesh_changed, names_reserved, network_news::News as Payload};
-use crate::{api, compat};
 
 /// Reads an address.
 fn addr<T: std::str::FromStr>(field: &str, text: &str) -> Result<T> {
@@ -144,16 +143,14 @@ impl TryFrom<mesh_changed::Gate> for (NodeId, Option<MeshNode>) {
 impl TryFrom<mesh_changed::Backend> for (TaskId, Option<Backend>) {
     type Error = ConvertError;
 
-    fn try_from(backend: mesh_changed::Backend) -> Result<Self> {
+    fn try_from(mut backend: mesh_changed::Backend) -> Result<Self> {
         let task = id("task_id", &backend.task_id)?;
         if backend.node_id.is_empty() {
             return Ok((task, None));
         }
 
-        let mut endpoint: Endpoint = message("endpoint", backend.endpoint)?;
-        let on_localhost: Vec<PortConfig> = list("localhost_ports", backend.localhost_ports)?;
-        let scoped: Vec<PortConfig> = list("scoped_ports", backend.scoped_ports)?;
-        endpoint.ports.extend(on_localhost.into_iter().chain(scoped));
+        let mut endpoint: Endpoint = message("endpoint", backend.endpoint.take())?;
+        endpoint.ports.extend(previous::restricted_ports(&mut backend)?);
 
         let matching = |sent: mesh_changed::Matching| {
             let nodes = sent.node_ids.iter().map(|node| id("node_ids", node));
@@ -186,8 +183,6 @@ fn gate((node, gate): &(NodeId, Option<MeshNode>)) -> mesh_changed::Gate {
 
 fn backend((task, backend): &(TaskId, Option<Backend>)) -> mesh_changed::Backend {
     let known = backend.as_ref();
-    let mut endpoint: Option<api::Endpoint> = known.map(|known| (&*known.endpoint).into());
-    let restricted = endpoint.as_mut().map(compat::take_restricted_ports).unwrap_or_default();
 
     let matching = known.iter().flat_map(|known| &known.matching);
     let matching = matching.map(|(name, nodes)| mesh_changed::Matching {
@@ -197,12 +192,11 @@ fn backend((task, backend): &(TaskId, Option<Backend>)) -> mesh_changed::Backend
     mesh_changed::Backend {
         task_id: task.to_string(),
         node_id: known.map(|known| known.node.to_string()).unwrap_or_default(),
-        endpoint,
-        localhost_ports: restricted.localhost,
-        scoped_ports: restricted.scoped,
+        endpoint: known.map(|known| (&*known.endpoint).into()),
         matching: matching.collect(),
         has_ipv6: known.is_some_and(|known| known.has_ipv6),
         serves: known.is_some_and(|known| known.serves),
+        ..mesh_changed::Backend::default()
     }
 }
 
@@ -300,13 +294,13 @@ impl From<&NetworkUpdate> for v1::NetworkNews {
 
 #[cfg(test)]
 mod tests {
-    use types::service::LOCALHOST_PORT;
+    use types::service::{LOCALHOST_PORT, PortConfig};
     use types::{Meta, NetworkId, NetworkSpec, NodeId, TaskId};
 
     use super::*;
 
     #[test]
-    fn scoped_ports_are_hidden_from_older_agents() {
+    fn restricted_ports_arrive_in_the_endpoint_or_beside_it() {
         let port = PortConfig {
             name: LOCALHOST_PORT.into(),
             published_port: 5432,
@@ -327,8 +321,12 @@ mod tests {
             matching: [(scoped.name, [NodeId::MIN].into())].into(),
         };
         let original = (TaskId::MIN, Some(known));
-        let sent = backend(&original);
-        assert_eq!(sent.endpoint.as_ref().unwrap().ports.len(), 1);
+        let mut sent = backend(&original);
+        assert_eq!(sent.clone().try_into(), Ok(original.clone()));
+
+        let ports = &mut sent.endpoint.as_mut().unwrap().ports;
+        sent.scoped_ports = ports.split_off(2);
+        sent.localhost_ports = ports.split_off(1);
         assert_eq!(sent.try_into(), Ok(original));
     }
 

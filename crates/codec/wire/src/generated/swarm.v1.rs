@@ -31,6 +31,9 @@ pub struct TargetSettings {
     /// The schedule of repository checks: a cron expression, `off`, or empty for the default.
     #[prost(string, tag = "250")]
     pub check_cron: ::prost::alloc::string::String,
+    /// Since when it backs up the volumes that name no target; 0 unless it does.
+    #[prost(fixed64, tag = "1800")]
+    pub default_since_ns: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TargetCredential {
@@ -229,7 +232,7 @@ pub struct BackupSnapshot {
     /// The images that had last written the data, oldest first. Empty if they are unknown.
     #[prost(message, repeated, tag = "1300")]
     pub images: ::prost::alloc::vec::Vec<SnapshotImage>,
-    /// Absent for a snapshot of a release before 0.7.0.
+    /// Absent if the snapshot was stored without it.
     #[prost(message, optional, tag = "1560")]
     pub position: ::core::option::Option<HistoryPosition>,
     #[prost(enumeration = "SnapshotStanding", tag = "1561")]
@@ -256,7 +259,7 @@ pub struct HistoryReport {
     /// Of a backup: its number is in the record beside the volume.
     #[prost(bool, tag = "2")]
     pub recorded: bool,
-    /// Of a dump: the volume held files.
+    /// Of a dump: the volume held files. Of an empty backup: the volume has got data since.
     #[prost(bool, tag = "3")]
     pub has_files: bool,
     /// Of a restore: later snapshots exist. Of a listing: the restored snapshot was restored into this
@@ -498,7 +501,7 @@ pub struct MirrorReport {
     /// At most 256.
     #[prost(message, repeated, tag = "4")]
     pub copies: ::prost::alloc::vec::Vec<MirrorCopyReport>,
-    /// The free space that leaves a fifth of the disk free. Absent below feature level 7.
+    /// The free space that leaves a fifth of the disk free. A stored report may lack it.
     #[prost(uint64, optional, tag = "1760")]
     pub room_bytes: ::core::option::Option<u64>,
 }
@@ -525,6 +528,12 @@ pub struct MirrorCopyReport {
     pub differing_bytes: ::core::option::Option<u64>,
     #[prost(string, tag = "10")]
     pub error: ::prost::alloc::string::String,
+    /// Rises with every term, and while the copy is written to. The leader keeps the highest.
+    #[prost(uint64, tag = "11")]
+    pub sequence: u64,
+    /// The node has returned with an older disk, on which the sequence number was lower.
+    #[prost(bool, tag = "12")]
+    pub restored: bool,
     /// Roughly what is used of a file system that grows with its data.
     #[prost(uint64, tag = "1760")]
     pub used_bytes: u64,
@@ -896,7 +905,7 @@ pub struct GitOutage {
 pub struct GitAttempt {
     #[prost(string, tag = "1")]
     pub commit: ::prost::alloc::string::String,
-    /// Absent until the commit has been fetched, and below feature level 7.
+    /// Absent until the commit has been fetched, and in attempts that were stored without it.
     #[prost(message, optional, tag = "1820")]
     pub summary: ::core::option::Option<CommitSummary>,
     #[prost(uint64, tag = "2")]
@@ -1927,7 +1936,7 @@ pub struct TaskStatusRecord {
     #[prost(enumeration = "TaskReason", tag = "50")]
     pub reason: i32,
 }
-/// Follows SwarmKit's TaskStatus in an agent's database, where older agents skip it.
+/// Follows SwarmKit's TaskStatus in an agent's database.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskStatusSuffix {
     #[prost(enumeration = "TaskReason", tag = "50")]
@@ -2005,8 +2014,8 @@ pub struct ImageManifest {
     /// The lowest first.
     #[prost(message, repeated, tag = "5")]
     pub layers: ::prost::alloc::vec::Vec<ImageBlob>,
-    /// Makes the manifest a list, which needs feature level 7. A list has no platform and no layers of
-    /// its own, and `config` has its ID and size 0. The leader sets that ID.
+    /// Makes the manifest a list. A list has no platform and no layers of its own, and `config` has
+    /// its ID and size 0. The leader sets that ID.
     #[prost(message, repeated, tag = "1900")]
     pub entries: ::prost::alloc::vec::Vec<ImageListEntry>,
 }
@@ -2054,7 +2063,7 @@ pub struct ReleaseRecord {
     pub rollback_to: u64,
     #[prost(message, optional, tag = "10")]
     pub policy: ::core::option::Option<ReleasePolicy>,
-    /// Absent if the release began below feature level 7.
+    /// Absent if the release was stored without them.
     #[prost(message, optional, tag = "1500")]
     pub settings: ::core::option::Option<ProjectSettingsRecord>,
     #[prost(enumeration = "ReleaseState", tag = "11")]
@@ -3047,15 +3056,14 @@ pub struct AddWebhookRequest {
     pub url: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub delay_secs: u64,
-    /// The payload has only the field `text`. It needs feature level 4.
+    /// The payload has only the field `text`.
     #[prost(bool, tag = "270")]
     pub is_text_only: bool,
-    /// Both need feature level 5.
     #[prost(message, optional, tag = "940")]
     pub channel: ::core::option::Option<AlertChannel>,
     #[prost(string, tag = "941")]
     pub password: ::prost::alloc::string::String,
-    /// Both need feature level 6. The name of a stack may end in `*`.
+    /// The name of a stack may end in `*`.
     #[prost(string, repeated, tag = "1270")]
     pub stacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "1271")]
@@ -3422,6 +3430,15 @@ pub struct BackupHealth {
     /// When the last successful trial restore began; 0 if there is none.
     #[prost(fixed64, tag = "251")]
     pub last_verified_ns: u64,
+    /// Whether the volume names no target, and so has the default one.
+    #[prost(bool, tag = "1800")]
+    pub is_default: bool,
+    /// The size of the last successful backup.
+    #[prost(uint64, tag = "1801")]
+    pub last_bytes: u64,
+    /// The node that has the volume; empty if it has no claim.
+    #[prost(string, tag = "1802")]
+    pub node_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchOperationsRequest {}
@@ -3475,7 +3492,7 @@ pub struct OperationOrder {
     #[prost(string, tag = "6")]
     pub origin: ::prost::alloc::string::String,
     /// Of a backup: identifies the last change of settings by a deployer, which its snapshot is to
-    /// name; 0 if there was none.
+    /// name; 0 if there was none. All default backups have one value of their own.
     #[prost(uint64, tag = "1580")]
     pub settings_change: u64,
     /// Of a backup: whether retention must leave the snapshots from before that change alone.
@@ -3511,7 +3528,11 @@ pub struct OperationOrder {
     /// Of a backup: the images that have last written the volume, which its snapshot is to name.
     #[prost(message, repeated, tag = "1300")]
     pub writers: ::prost::alloc::vec::Vec<SnapshotImage>,
-    /// Absent below feature level 7.
+    /// Of a backup: whether it is scheduled although no file has asked for it. Its copy must leave
+    /// more of the disk free.
+    #[prost(bool, tag = "1800")]
+    pub is_default: bool,
+    /// Absent only from a leader of 0.7.0 whose cluster is held at an earlier level.
     #[prost(message, optional, tag = "1560")]
     pub history: ::core::option::Option<HistoryOrder>,
     /// Rises with each recovery of the cluster state, from 1. It tells apart the snapshots of a
@@ -3987,7 +4008,7 @@ pub struct Member {
     pub version: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "16")]
     pub problems: ::prost::alloc::vec::Vec<ManagerProblem>,
-    /// The addresses on which it serves users, as IP:PORT. Managers of 0.3.0 report none.
+    /// The addresses on which it serves users, as IP:PORT.
     #[prost(string, repeated, tag = "360")]
     pub user_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Problems that the cluster state does not show, so that only this member knows of them.
@@ -4219,10 +4240,9 @@ pub struct StreamTasksRequest {
     #[prost(string, tag = "4")]
     pub after_task_id: ::prost::alloc::string::String,
     /// What a table of tasks shows: a summary without the labels of the service, and with the image
-    /// alone for a spec. Managers of 0.1.0 do not know it and send more.
+    /// alone for a spec.
     #[prost(bool, tag = "60")]
     pub brief: bool,
-    /// Managers of 0.1.0 do not know it: see the answer.
     #[prost(enumeration = "TaskOrder", tag = "61")]
     pub order: i32,
 }
@@ -4297,11 +4317,11 @@ pub mod proposed_change {
         /// Id of a service that is to go.
         #[prost(string, tag = "5")]
         RemoveServiceId(::prost::alloc::string::String),
-        /// Id of a network that is to go. Managers of 0.6.0 refuse it.
+        /// Id of a network that is to go.
         #[prost(string, tag = "1820")]
         RemoveNetworkId(::prost::alloc::string::String),
         /// A service of the same project that is not deployed now. It is not checked, and only helps to
-        /// choose `first_nodes`. Needs feature level 4.
+        /// choose `first_nodes`.
         #[prost(message, tag = "200")]
         LaterService(super::super::super::docker::swarmkit::v1::ServiceSpec),
     }
@@ -4385,7 +4405,7 @@ pub struct ExplainResponse {
     /// Of the nodes that refuse it, the one that comes closest; absent when a node fits.
     #[prost(message, optional, tag = "21")]
     pub nearest: ::core::option::Option<NearestNode>,
-    /// Why it waits for a node or has ended; unspecified otherwise, and from managers of 0.1.0.
+    /// Why it waits for a node or has ended; unspecified otherwise.
     #[prost(enumeration = "TaskReason", tag = "80")]
     pub reason: i32,
 }
@@ -4921,10 +4941,9 @@ pub struct GrantPreviewsRequest {
     /// Either value withdraws the single variables.
     #[prost(bool, optional, tag = "4")]
     pub has_variables: ::core::option::Option<bool>,
-    /// The single variables that previews get, in place of those that they got. Needs feature level 7.
+    /// The single variables that previews get, in place of those that they got.
     #[prost(string, repeated, tag = "1780")]
     pub variables: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Needs feature level 7.
     #[prost(bool, optional, tag = "1781")]
     pub allows_outbound: ::core::option::Option<bool>,
 }
@@ -5195,7 +5214,6 @@ pub struct SurveyResponse {
     #[prost(uint32, tag = "112")]
     pub wireguard_port: u32,
     /// Why some node accepts VXLAN packets from any address, with the remedy. Empty if none does.
-    /// Absent before 0.7.0.
     #[prost(string, optional, tag = "1640")]
     pub unfiltered_reason: ::core::option::Option<::prost::alloc::string::String>,
     /// The overlay networks with the largest packets, at most 100.
@@ -5306,6 +5324,9 @@ pub struct ExamineRequest {
     /// IP:PORT of the ingress proxies to connect to. The first 64 count.
     #[prost(string, repeated, tag = "110")]
     pub proxy_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// If it names volumes, the node measures their sizes and nothing else.
+    #[prost(string, repeated, tag = "1800")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Examination {
@@ -5366,6 +5387,19 @@ pub struct Examination {
     /// The programs for Git sources that the machine lacks.
     #[prost(string, repeated, tag = "1420")]
     pub missing_git_programs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those of the requested volumes that the node can read.
+    #[prost(message, repeated, tag = "1800")]
+    pub volumes: ::prost::alloc::vec::Vec<VolumeSize>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeSize {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// Whether the time ran out, so that the volume is larger.
+    #[prost(bool, tag = "3")]
+    pub is_partial: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicationFacts {
@@ -5563,7 +5597,7 @@ pub mod exec_input {
         /// second `end` is for the upgraded connection.
         #[prost(message, tag = "55")]
         Request(super::EngineRequest),
-        /// Instead of a command. Nothing follows. Managers and nodes of 0.2.0 refuse it.
+        /// Instead of a command. Nothing follows.
         #[prost(message, tag = "70")]
         Examine(super::ExamineNode),
         /// Instead of a command. The output begins with an empty `answer`, and `exit_code` only marks
@@ -5576,8 +5610,7 @@ pub mod exec_input {
         Connect(super::ConnectTask),
     }
 }
-/// Attaches to the main process of a one-off task, which does not start before that. Managers and
-/// nodes of 0.3.0 refuse it.
+/// Attaches to the main process of a one-off task, which does not start before that.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AttachTask {
     #[prost(string, tag = "1")]
@@ -5586,7 +5619,7 @@ pub struct AttachTask {
     #[prost(message, optional, tag = "2")]
     pub terminal: ::core::option::Option<TerminalSize>,
 }
-/// Opens a TCP connection to a port of a running task. Managers and nodes of 0.3.0 refuse it.
+/// Opens a TCP connection to a port of a running task.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConnectTask {
     #[prost(string, tag = "1")]
@@ -5660,11 +5693,10 @@ pub struct ExecCommand {
     /// Whether anything follows for standard input.
     #[prost(bool, tag = "7")]
     pub takes_input: bool,
-    /// Reports exit code 0 once the command has started, and leaves it running. Managers and nodes of
-    /// 0.3.0 wait for the command instead.
+    /// Reports exit code 0 once the command has started, and leaves it running.
     #[prost(bool, tag = "320")]
     pub detach: bool,
-    /// Gives the command all capabilities. Managers and nodes of 0.3.0 run it without them.
+    /// Gives the command all capabilities.
     #[prost(bool, tag = "321")]
     pub privileged: bool,
 }
@@ -5764,7 +5796,7 @@ pub struct GitSource {
     /// Only in the response to a change.
     #[prost(string, repeated, tag = "18")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The branches that match the patterns, the newest first. Empty below feature level 7.
+    /// The branches that match the patterns, the newest first.
     #[prost(message, repeated, tag = "1780")]
     pub branches: ::prost::alloc::vec::Vec<GitBranchStatus>,
     /// How many older branches match too.
@@ -5798,7 +5830,7 @@ pub struct GitForge {
     #[prost(string, tag = "4")]
     pub error: ::prost::alloc::string::String,
 }
-/// Needs feature level 7. What is empty stays as it is, or follows from the URL of the repository.
+/// What is empty stays as it is, or follows from the URL of the repository.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GitForgeChange {
     /// "none" ends the statuses. Every other change needs the token.
@@ -5867,7 +5899,7 @@ pub struct UpdateGitSourceRequest {
     pub builder: ::core::option::Option<GitBuilder>,
     #[prost(message, optional, tag = "1820")]
     pub forge: ::core::option::Option<GitForgeChange>,
-    /// "deployer" or "admin"; empty to keep the role. Managers of 0.6.0 ignore it.
+    /// "deployer" or "admin"; empty to keep the role.
     #[prost(string, tag = "1821")]
     pub role: ::prost::alloc::string::String,
     /// An absent secret stays as it is. A token does not follow the URL to another server.
@@ -5886,14 +5918,13 @@ pub struct SyncGitSourceRequest {
     /// Only shows the changes. It also works while the source is paused.
     #[prost(bool, tag = "2")]
     pub dry_run: bool,
-    /// Takes newer base images and registry images. It needs feature level 7.
+    /// Takes newer base images and registry images.
     #[prost(bool, tag = "1800")]
     pub pull: bool,
     /// The commit that is held, or at least seven of its digits.
     #[prost(string, tag = "3")]
     pub accept: ::prost::alloc::string::String,
-    /// A branch whose preview is deployed, or accepted, in place of the stack. Check for feature level
-    /// 7 first, because an earlier leader would ignore it.
+    /// A branch whose preview is deployed, or accepted, in place of the stack.
     #[prost(string, tag = "1780")]
     pub preview: ::prost::alloc::string::String,
 }
@@ -6274,7 +6305,7 @@ pub struct FindImageRequest {
     /// of a project that is deployed, unless the name has no other build.
     #[prost(bool, tag = "1220")]
     pub has_build: bool,
-    /// Set by clients that obey `refusal`. Earlier ones get an error or no image instead.
+    /// Set by every client that obeys `refusal`.
     #[prost(message, optional, tag = "1520")]
     pub source: ::core::option::Option<DeploySource>,
 }
@@ -6316,8 +6347,7 @@ pub struct FindImageResponse {
     /// As in CommitImageAsRequest, if the project has built the image.
     #[prost(string, tag = "1800")]
     pub inputs: ::prost::alloc::string::String,
-    /// For an image with several platforms, the nodes that can run it, each as OS/ARCHITECTURE. `os`
-    /// and `architecture` then only serve earlier clients.
+    /// For an image with several platforms, the nodes that can run it, each as OS/ARCHITECTURE.
     #[prost(string, repeated, tag = "1900")]
     pub node_platforms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -6371,7 +6401,7 @@ pub struct HoldingsRequest {}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ImageOrigin {
-    /// It was pushed or built before feature level 6, or by an earlier client.
+    /// Stored by releases that did not tell a build from a push.
     Unknown = 0,
     /// It was pushed for all projects, or the request has its digest or names no project.
     Shared = 1,
@@ -6409,10 +6439,10 @@ impl ImageOrigin {
 pub struct EnableIngressRequest {
     #[prost(message, optional, tag = "1")]
     pub settings: ::core::option::Option<IngressSettings>,
-    /// Whether `settings` states the external account binding. An older client would clear it.
+    /// Always set. Without it, a leader of 0.7.0 ignores the external account binding in `settings`.
     #[prost(bool, tag = "420")]
     pub states_external_account: bool,
-    /// Replaces the field of `settings`, which an older client would clear. Absent to keep the value.
+    /// Replaces the field of `settings`. Absent to keep the value.
     #[prost(bool, optional, tag = "440")]
     pub traefik_labels: ::core::option::Option<bool>,
 }
@@ -7051,6 +7081,12 @@ pub struct MirrorOrder {
     /// The node must delete its copy.
     #[prost(bool, tag = "4")]
     pub obsolete: bool,
+    /// The highest sequence number that the node has reported for its copy, or 0.
+    #[prost(uint64, tag = "5")]
+    pub known_sequence: u64,
+    /// The node must declare its copy unusable, so that the peer's overwrites it.
+    #[prost(bool, tag = "6")]
+    pub invalidate: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportMirrorsRequest {
@@ -7113,10 +7149,10 @@ pub struct DetachContainerRequest {
 pub struct DetachContainerResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchNetworksRequest {
-    /// Other nodes hear of no encrypted network, because they would send its traffic in cleartext.
+    /// Always set. Without it, a leader of 0.7.0 sends no encrypted network.
     #[prost(bool, tag = "110")]
     pub knows_encryption: bool,
-    /// Whether the node calls Confirm. Nobody waits for other nodes.
+    /// Always set. Without it, a leader of 0.7.0 does not wait until the node calls Confirm.
     #[prost(bool, tag = "111")]
     pub confirms: bool,
 }
@@ -7259,7 +7295,7 @@ pub struct NetworkEntry {
     /// The engine's id of the endpoint of a container that is no task; empty for tasks.
     #[prost(string, tag = "90")]
     pub endpoint_id: ::prost::alloc::string::String,
-    /// In place of `host` if that is an IPv6 address, which earlier agents cannot read.
+    /// In place of `host` if that is an IPv6 address.
     #[prost(string, tag = "91")]
     pub ipv6_host: ::prost::alloc::string::String,
     /// Whether it is starting, and its service's name leads to it while no task serves.
@@ -7295,7 +7331,7 @@ pub mod mesh_changed {
         /// Whether it is up and answers probes of the UDP port.
         #[prost(bool, tag = "4")]
         pub answers_probes: bool,
-        /// In place of `host` if that is an IPv6 address, which earlier agents cannot read.
+        /// In place of `host` if that is an IPv6 address.
         #[prost(string, tag = "5")]
         pub ipv6_host: ::prost::alloc::string::String,
         /// The IPv6 addresses from which the machine may connect.
@@ -7316,8 +7352,7 @@ pub mod mesh_changed {
         /// Whether its service sends it work.
         #[prost(bool, tag = "4")]
         pub serves: bool,
-        /// Ports for 127.0.0.1 alone. They are not in the endpoint, where agents that do not know of
-        /// them would open them to everybody.
+        /// Further ports of the endpoint, for 127.0.0.1 alone. A reader adds them to it.
         #[prost(message, repeated, tag = "50")]
         pub localhost_ports: ::prost::alloc::vec::Vec<
             super::super::super::docker::swarmkit::v1::PortConfig,
@@ -7408,7 +7443,7 @@ pub struct WhatIfResponse {
     pub nodes_omitted: u32,
     #[prost(bool, tag = "3")]
     pub is_single_node: bool,
-    /// Absent if the request names a node or a preview, and before 0.7.0.
+    /// Absent if the request names a node or a preview.
     #[prost(message, optional, tag = "1740")]
     pub verdict: ::core::option::Option<SurvivalVerdict>,
 }
@@ -8566,10 +8601,10 @@ pub struct ListReleasesRequest {
 pub struct ListReleasesResponse {
     #[prost(message, repeated, tag = "1")]
     pub releases: ::prost::alloc::vec::Vec<Release>,
-    /// Changes with the settings of the project, such as `x-drill`. Absent below feature level 7.
+    /// Changes with the settings of the project, such as `x-drill`.
     #[prost(fixed32, optional, tag = "1500")]
     pub settings_checksum: ::core::option::Option<u32>,
-    /// Whether every kept release began at feature level 7 or later.
+    /// Whether every kept release has stored the settings of its project.
     #[prost(bool, tag = "1760")]
     pub all_have_settings: bool,
 }
@@ -8621,7 +8656,6 @@ pub struct StartReleaseRequest {
     pub after: u64,
     #[prost(string, tag = "3")]
     pub revision: ::prost::alloc::string::String,
-    /// It is recorded from feature level 7.
     #[prost(message, optional, tag = "1820")]
     pub commit: ::core::option::Option<CommitSummary>,
     /// The caller's login name. It is recorded only if the caller is not a user of the cluster.
@@ -8672,7 +8706,7 @@ pub struct RollbackReleaseRequest {
     /// As in StartReleaseRequest.
     #[prost(string, tag = "4")]
     pub local_user: ::prost::alloc::string::String,
-    /// Restores the local snapshots too. It needs feature level 5; earlier managers ignore it.
+    /// Restores the local snapshots too.
     #[prost(bool, tag = "900")]
     pub with_data: bool,
     /// The number of the release that a dry run returned, or 0. The call is aborted if the rollback
@@ -8680,7 +8714,6 @@ pub struct RollbackReleaseRequest {
     #[prost(uint64, tag = "901")]
     pub previewed: u64,
     /// With `with_data`: prefixes of the IDs of the snapshots to restore instead of the default ones.
-    /// It needs feature level 6; earlier managers ignore it.
     #[prost(string, repeated, tag = "1300")]
     pub snapshots: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -9013,7 +9046,7 @@ pub struct UserSummary {
     pub stacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, repeated, tag = "4")]
     pub credentials: ::prost::alloc::vec::Vec<CredentialSummary>,
-    /// One for each stack, only in the answer to Add. Managers of 0.3.0 send none.
+    /// One for each stack, only in the answer to Add.
     #[prost(message, repeated, tag = "360")]
     pub grants: ::prost::alloc::vec::Vec<StackGrants>,
     /// If there are any, the user reaches only the previews of these stacks.
@@ -9097,17 +9130,17 @@ pub struct GrantRequest {
     /// Gives the stack the objects that were deployed under its name before it had deployers.
     #[prost(bool, tag = "6")]
     pub adopt: bool,
-    /// These three change the stack's quota; 0 removes a limit. They need feature level 4.
+    /// These three change the stack's quota; 0 removes a limit.
     #[prost(uint64, optional, tag = "260")]
     pub quota_tasks: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "261")]
     pub quota_nano_cpus: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "262")]
     pub quota_memory_bytes: ::core::option::Option<u64>,
-    /// The same for the size of its replicated volumes. It needs feature level 7.
+    /// The same for the size of its replicated volumes.
     #[prost(uint64, optional, tag = "1760")]
     pub quota_replicated_bytes: ::core::option::Option<u64>,
-    /// The names of services that the stack's routes may use for logins. They need feature level 5.
+    /// The names of services that the stack's routes may use for logins.
     #[prost(string, repeated, tag = "550")]
     pub add_logins: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "551")]
@@ -9574,6 +9607,18 @@ pub struct ReportVolumesRequest {
     /// No report of this session has been accepted yet.
     #[prost(bool, tag = "1561")]
     pub begins_session: bool,
+    /// The IDs of those `empty_backups` of the last answer whose volumes have data now.
+    #[prost(string, repeated, tag = "1800")]
+    pub outgrown_backups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A backup that has found no data in its volume.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EmptyBackup {
+    /// The ID of its operation.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub volume: ::prost::alloc::string::String,
 }
 /// The number of a volume's last backup, which its node has recorded beside the volume.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9601,6 +9646,9 @@ pub struct ReportVolumesResponse {
     /// The node compares them with its disk. At most 1,024.
     #[prost(message, repeated, tag = "1560")]
     pub recorded_numbers: ::prost::alloc::vec::Vec<RecordedNumber>,
+    /// The node reports when these volumes get data.
+    #[prost(message, repeated, tag = "1800")]
+    pub empty_backups: ::prost::alloc::vec::Vec<EmptyBackup>,
 }
 /// Records of one cluster. A node stores this message beside the data of each volume.
 #[derive(Clone, PartialEq, ::prost::Message)]

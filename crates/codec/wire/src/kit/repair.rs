@@ -156,16 +156,8 @@ fn with_plain_punctuation(text: &str) -> String {
 
 /// Decodes the source of an e-mail (RFC 2045).
 fn from_quoted_printable(text: &str) -> String {
-    let joined = text.replace("=\r\n", "").replace("=\n", "");
-    let mut parts = joined.split('=');
-
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        let code = part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(code.unwrap_or(b'='));
-        bytes.extend_from_slice(&part.as_bytes()[if code.is_some() { 2 } else { 0 }..]);
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    quoted_printable::decode(text, quoted_printable::ParseMode::Robust)
+        .map_or_default(String::from_utf8_lossy_owned)
 }
 
 /// Decodes the text of a web page, or of an XML export.
@@ -207,7 +199,7 @@ mod tests {
     use super::*;
     use crate::kit::KitTarget;
 
-    /// A kit as 0.6.0 wrote it, without its comments.
+    /// Stored by 0.6.0, and shown here without its comments.
     const RELEASED: &str = r#"swarmd-kit 1
 cluster="893bze4h2yw4tj7pwt3q833hs"
 target="offsite"

@@ -189,7 +189,7 @@ impl Gen {
             default_address_pool: self.texts(),
             subnet_size: self.number_u32(),
             vxlan_udp_port: self.number_u32(),
-            feature_level: self.pick(&[types::level::OLDEST, types::level::NEWEST]),
+            feature_level: self.pick(&[types::level::PREVIOUS, types::level::NEWEST]),
             volume_policy: types::claim::VolumePolicy::Warn,
             recoveries: 0,
             reboots: types::reboot::Reboots::default(),

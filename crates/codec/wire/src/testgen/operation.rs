@@ -33,6 +33,7 @@ impl Gen {
             has_cluster_state: self.flip(),
             is_confirmed: self.flip(),
             is_read_only: self.flip(),
+            default_since: self.meta().created_at,
         }
     }
 

@@ -79,6 +79,8 @@ impl Gen {
             differing_bytes: self.maybe(Self::number),
             error: self.text(),
             usage: Usage { used: self.number(), needed: self.number() },
+            sequence: self.number(),
+            is_restored: self.flip(),
         }
     }
 

@@ -14,6 +14,7 @@ const LEVELS: [&str; types::level::NEWEST as usize] = [
     include_str!("../../levels/5.txt"),
     include_str!("../../levels/6.txt"),
     include_str!("../../levels/7.txt"),
+    include_str!("../../levels/8.txt"),
 ];
 
 /// Adds the fields of a message and of its nested messages.

@@ -86,7 +86,6 @@ impl State {
     /// Whether a disk that new tasks need is almost full on a node.
     pub fn has_full_disk(&self, node: &types::Node) -> bool {
         node.conditions().system_shortages().next().is_some()
-            || crate::compat::has_full_disk_in_inventory(self, node.id)
     }
 
     /// Whether a node gets a new task only if no other node fits.
@@ -100,7 +99,7 @@ impl State {
         let node = || task.node_id.and_then(|id| self.nodes().get(id));
 
         task.status.state <= types::TaskState::Starting
-            && self.eviction(task).is_some()
+            && task.eviction.is_some()
             && !task.has_lan_address()
             && node().is_some_and(|node| node.conditions().engine_impairment().is_some())
     }

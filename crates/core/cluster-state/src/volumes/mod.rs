@@ -6,4 +6,3 @@ mod operations;
 mod replication;
 
 pub(crate) use claims::ClaimIndex;
-pub(crate) use generations::{has_generations, has_resumed_copies};

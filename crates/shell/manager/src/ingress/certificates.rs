@@ -32,7 +32,6 @@ use raft_store::entropy::SystemEntropy;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 use types::ingress::{HostCertificate, Ingress, IngressSettings, IssuedCertificate, RenewalAdvice};
-use types::level::VALIDATION_TIMES;
 use types::route::Challenge;
 use types::{SecretBytes, Timestamp};
 
@@ -377,7 +376,7 @@ impl Job {
         let now = clock::now();
         let delay = rules::row(&self.store.state(), &self.host)
             .map_or(Duration::ZERO, |row| rules::validation_delay(&row.attempts, now));
-        if delay.is_zero() && self.store.state().feature_level() >= VALIDATION_TIMES {
+        if delay.is_zero() {
             self.edit_host(|row| row.attempts.validation_requested_at = now).await?;
         }
 

@@ -41,7 +41,7 @@ pub(super) fn client(state: &State, zone: &str, access: &ZoneAccess) -> Result<C
     let name = &access.credentials;
     let content = credentials::read(state, name).map_err(Error::of_zone)?;
     let text = match access.provider {
-        Provider::Rfc2136 => String::from_utf8_lossy(content.expose()).into_owned(),
+        Provider::Rfc2136 => text::decode_lossy(content.expose()).into_owned(),
         Provider::Cloudflare | Provider::Hetzner => credentials::token(content.expose())
             .map_err(|why| Error::of_zone(format!("secret {name:?} {why}")))?,
     };

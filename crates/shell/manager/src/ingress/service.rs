@@ -114,9 +114,7 @@ impl rpc::v1::ingress_server::Ingress for IngressApi {
     ) -> Reply<pb::EnableIngressResponse> {
         let request = request.into_inner();
         let mut settings = IngressSettings::from(request.settings.unwrap_or_default());
-        if !request.states_external_account {
-            ingress::keep_external_account(&self.store.state(), &mut settings);
-        } else if !settings.acme_eab_secret.is_empty() {
+        if !settings.acme_eab_secret.is_empty() {
             let state = self.control.read_unmasked().await?;
             external_account(&state, &settings).map_err(Status::invalid_argument)?;
         }

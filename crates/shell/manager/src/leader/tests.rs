@@ -163,6 +163,7 @@ impl SingleManager {
             own,
             advertise_addr: first_member.addr,
             moved: addresses,
+            state_dir: dir.path().to_owned(),
             seed: None,
             is_forced: false.into(),
             ready,

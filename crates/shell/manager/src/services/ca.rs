@@ -96,11 +96,7 @@ impl rpc::api::ca_server::Ca for CaApi {
         let mut reply = Response::new(api::GetRootCaCertificateResponse { certificate: pem });
         let time = AsciiMetadataValue::from(clock::now().0);
         reply.metadata_mut().insert(MANAGER_TIME_KEY, time);
-        if control::node::witness::is_supported(&state) {
-            reply
-                .metadata_mut()
-                .insert(witness::METADATA_KEY, AsciiMetadataValue::from_static("1"));
-        }
+        crate::previous::announce_witnesses(reply.metadata_mut());
         Ok(reply)
     }
 

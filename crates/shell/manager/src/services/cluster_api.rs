@@ -281,7 +281,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
             feature_level_waits_for: feature_level::waits_for(&state, &*self.quorum),
             remove_down_nodes_after_secs: control::node::down_nodes::limit(&state)
                 .map_or(0, |limit| limit.as_secs()),
-            keep_removed_secs: control::volume::removal::period(&state).as_secs(),
+            keep_removed_secs: state.keep_removed().as_secs(),
             volume_policy: pb::VolumePolicy::from(state.volume_policy()).into(),
             impaired_nodes: control::impairment::nodes(&state),
             nodes_with_full_disk: control::volume::nodes_with_full_disk(&state),

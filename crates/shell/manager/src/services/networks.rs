@@ -128,8 +128,6 @@ fn catch_up(registry: &mut Registry, cursor: &mut Cursor, update: FeedItem) -> b
 /// Records which registry versions were sent to one node.
 struct Listener {
     node: NodeId,
-    /// Whether the node confirms versions. If not, a version counts as applied once it is sent.
-    confirms: bool,
     confirmations: watch::Sender<Confirmations>,
 }
 
@@ -137,9 +135,6 @@ impl Listener {
     fn record_sent(&self, version: u64, had_news: bool) {
         self.confirmations.send_modify(|confirmations| {
             confirmations.record_sent(self.node, version, had_news);
-            if !self.confirms {
-                confirmations.confirm(self.node, version);
-            }
         });
     }
 }
@@ -188,19 +183,11 @@ impl rpc::v1::networks_server::Networks for NetworksApi {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let node = Caller::of(&request)?.node_id()?;
         let (out, stream) = mpsc::channel(QUEUE);
-        let subscription = if request.get_ref().knows_encryption {
-            NodeSubscription::new(node)
-        } else {
-            NodeSubscription::of_older_node(node)
-        };
+        let subscription = NodeSubscription::new(node);
 
         let state = self.store.state();
         self.confirmations.send_modify(|confirmations| confirmations.prune(&state));
-        let listener = Listener {
-            node,
-            confirms: request.get_ref().confirms,
-            confirmations: self.confirmations.clone(),
-        };
+        let listener = Listener { node, confirmations: self.confirmations.clone() };
         tokio::spawn(stream_updates(self.registry.clone(), subscription, listener, out));
         Ok(Response::new(ReceiverStream::new(stream)))
     }

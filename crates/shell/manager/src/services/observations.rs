@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use cluster_state::State;
 use monitoring::clock_jumps::ClockJumps;
-use monitoring::clock_offsets::{self, ClockOffsets};
+use monitoring::clock_offsets::ClockOffsets;
 use monitoring::observed;
 use raft_store::ReplicatedStore;
 use types::NodeId;
@@ -96,10 +96,7 @@ impl Observations {
 
     /// Returns the clocks that are off, which only the leader knows.
     fn clock_offsets(&self, state: &State) -> Vec<pb::Problem> {
-        let mut problems = self.node_clocks.offsets().problems(state, self.node_id);
-        let lead = self.store.now().since(self.store.wall_time());
-        problems.extend(clock_offsets::unrecorded_lead(state, lead));
-        problems
+        self.node_clocks.offsets().problems(state, self.node_id)
     }
 
     pub(crate) fn problems(&self) -> Vec<pb::Problem> {

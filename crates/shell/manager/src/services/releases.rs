@@ -51,7 +51,7 @@ impl rpc::v1::releases_server::Releases for ReleasesApi {
         let stack = &request.get_ref().stack;
         Ok(Response::new(pb::ListReleasesResponse {
             releases: releases::list(&state, stack),
-            settings_checksum: releases::settings_checksum(&state, stack),
+            settings_checksum: Some(releases::settings_checksum(&state, stack)),
             all_have_settings: releases::all_have_settings(&state, stack),
         }))
     }

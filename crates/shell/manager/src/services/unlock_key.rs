@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use cluster_state::State;
-use control::cluster::lock::{CHOSEN_KEY_METADATA, TAKES_KEY_METADATA};
+use control::cluster::lock::CHOSEN_KEY_METADATA;
+use control::previous::TAKES_KEY_METADATA;
 use disk_storage::KeyStore;
 use seal::{Key, KeyProtection};
 use tonic::metadata::{MetadataMap, MetadataValue};

@@ -38,6 +38,8 @@ async fn stream_orders(
     let may_affect_orders = |change: &Change| match change {
         // A service names the images that a standby fetches.
         Change::ReplicationGroup(_) | Change::Service(_) => true,
+        // They decide whether the standby can take over, or must overwrite the primary's copy.
+        Change::Node(_) | Change::Claim(_) => true,
         Change::Inventory(diff) => {
             let mut versions = diff.old.iter().chain(&diff.new);
             versions.any(|inventory| !inventory.replication.copies.is_empty())

@@ -125,12 +125,11 @@ pub(crate) enum Wish {
     Witness,
 }
 
-/// Downloads the root certificate and verifies it against the token. Also checks for clock skew and
-/// for the support of witnesses, before the cluster has any record of this node.
+/// Downloads the root certificate and verifies it against the token. Also checks for clock skew,
+/// before the cluster has any record of this node.
 async fn download_root(
     addr: &str,
     token: &JoinToken,
-    wish: Wish,
     network: Option<Arc<dyn Network>>,
 ) -> Result<RootBundle, NodeError> {
     let dialer = Dialer::root_download()?.on(network);
@@ -139,18 +138,11 @@ async fn download_root(
     let request = api::GetRootCaCertificateRequest {};
     let reply = with_timeout(addr, client.get_root_ca_certificate(request)).await?;
     let clocks = Clocks::of(reply.metadata());
-    let accepts_witnesses = reply.metadata().contains_key(witness::METADATA_KEY);
     let root = reply.into_inner().certificate;
 
     token.check_root(&root).map_err(|error| NodeError::TokenOfOtherRoot(error.to_string()))?;
     if let Some(clocks) = clocks {
         clocks.check().map_err(NodeError::Clock)?;
-    }
-
-    // An older leader would ignore the wish, and admit the machine as a full manager.
-    if wish == Wish::Witness && !accepts_witnesses {
-        let text = witness::LEVEL_TOO_LOW.to_owned();
-        return Err(NodeError::Refused { addr: addr.to_owned(), text, transient: false });
     }
     RootBundle::parse(&root).map_err(identity_error)
 }
@@ -185,7 +177,7 @@ pub(crate) async fn first_as(
         token.parse().map_err(|error: pki::TokenError| NodeError::Token(error.to_string()))?;
 
     // The first contact has two limits: one for a slow manager, and one for a closed port.
-    let download = || download_root(addr, &parsed, wish, network.clone());
+    let download = || download_root(addr, &parsed, network.clone());
     let is_slow = |error: &DialError| matches!(error, DialError::Slow { .. });
     let is_closed = |error: &DialError| matches!(error, DialError::Refused { .. });
     let contact = || retry(CONTACT_TIMEOUT, is_slow, download);

@@ -7,7 +7,6 @@ use disk_storage::StateDir;
 use manager::clock;
 use manager::offline::ReplayedLog;
 use pki::files::NodeCredentials;
-use rpc::compat;
 use rpc::v1::authority_client::AuthorityClient;
 use tokio::task::JoinSet;
 use transport::Dialer;
@@ -73,7 +72,7 @@ pub(crate) async fn request_from_leader(
                     NodeCredentials::check(roots, &chain, current.key.clone(), clock::now());
                 return checked.map(Some).map_err(NodeError::Credentials);
             }
-            Err(status) if compat::is_unknown_or_denied(&status) => {
+            Err(status) if status.code() == tonic::Code::PermissionDenied => {
                 let why = status.message().to_owned();
                 outcome = Err(NodeError::ReadmissionDenied { end: end.clone(), why });
             }

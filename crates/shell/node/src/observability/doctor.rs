@@ -55,6 +55,13 @@ pub(crate) struct Doctor {
 
 impl Doctor {
     async fn measure(&self, mut request: pb::ExamineRequest) -> pb::Examination {
+        if !request.volumes.is_empty() {
+            let executor = self.config.executor.as_ref();
+            let sizes =
+                volume_runner::volume_sizes(executor, &request.volumes, MEASUREMENT_TIME_MAX);
+            return pb::Examination { volumes: sizes.await, ..pb::Examination::default() };
+        }
+
         request.manager_addrs.truncate(TARGETS_MAX);
         request.peer_ips.truncate(TARGETS_MAX);
 
@@ -109,6 +116,7 @@ impl Doctor {
             silent_proxy_addrs: silent,
             replication: drbd.ok(),
             missing_git_programs: git_runner::missing_programs(),
+            volumes: Vec::new(),
         }
     }
 

@@ -51,6 +51,7 @@ pub fn public_settings(target: &Target) -> v1::TargetSettings {
         has_cluster_state: target.has_cluster_state,
         confirmed: target.is_confirmed,
         read_only: target.is_read_only,
+        default_since_ns: target.default_since.0,
     }
 }
 
@@ -86,6 +87,7 @@ pub(crate) fn read_target(record: v1::TargetRecord) -> Result<Target> {
         has_cluster_state: settings.has_cluster_state,
         is_confirmed: settings.confirmed,
         is_read_only: settings.read_only,
+        default_since: types::Timestamp(settings.default_since_ns),
     })
 }
 

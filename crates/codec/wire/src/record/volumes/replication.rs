@@ -41,7 +41,7 @@ macro_rules! conversions {
 
 conversions!(GroupPhase as MirrorPhase, read_phase, "phase":
     Creating Paired Switching Fencing Isolating Alone Syncing Confirming Deleting);
-// A node drops an order with a stage that it does not know, so a flag stands for `Precopying`.
+// `Precopying` is stored as `Joining` with a flag.
 conversions!(MemberStage as MemberStage, read_stage, "stage":
     Joining Importing Active Leaving Exporting Exported Removing; Precopying as Joining);
 conversions!(LinkState as LinkState, read_link, "link":
@@ -139,6 +139,8 @@ pub fn order(order: &Order) -> v1::MirrorOrder {
         spec: Some(spec(&order.spec)),
         secret: order.secret.expose().to_vec().into(),
         obsolete: order.is_obsolete,
+        known_sequence: order.known_sequence,
+        invalidate: order.must_invalidate,
     }
 }
 
@@ -152,6 +154,8 @@ pub fn read_order(message: v1::MirrorOrder) -> Result<Order> {
         spec: read_spec(message.spec)?,
         secret: SecretBytes::new(&*message.secret),
         is_obsolete: message.obsolete,
+        known_sequence: message.known_sequence,
+        must_invalidate: message.invalidate,
     })
 }
 
@@ -201,6 +205,8 @@ fn copy((group, copy): (&ReplicationGroupId, &CopyReport)) -> v1::MirrorCopyRepo
         error: copy.error.clone(),
         used_bytes: copy.usage.used,
         needed_bytes: copy.usage.needed,
+        sequence: copy.sequence,
+        restored: copy.is_restored,
     }
 }
 
@@ -217,6 +223,8 @@ fn read_copy(record: v1::MirrorCopyReport) -> Result<(ReplicationGroupId, CopyRe
         differing_bytes: record.differing_bytes,
         error: record.error,
         usage: Usage { used: record.used_bytes, needed: record.needed_bytes },
+        sequence: record.sequence,
+        is_restored: record.restored,
     };
     Ok((group, copy))
 }

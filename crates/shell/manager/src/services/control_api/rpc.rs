@@ -186,9 +186,8 @@ impl Control for ControlApi {
         &self,
         request: Request<api::UpdateServiceRequest>,
     ) -> Reply<api::UpdateServiceResponse> {
-        let is_earlier_client = rpc::admission::is_from_earlier_client(&request);
-        let is_full_client = rpc::admission::is_from_full_client(&request);
-        let author = if is_full_client { Author::FullClient } else { Author::LimitedClient };
+        let is_limited = rpc::admission::is_from_limited_client(&request);
+        let author = if is_limited { Author::LimitedClient } else { Author::FullClient };
         let request = request.into_inner();
         let version = crud::version(request.service_version).or_status()?;
         let rollback = request.rollback() == api::update_service_request::Rollback::Previous;
@@ -197,10 +196,7 @@ impl Control for ControlApi {
         let login = transport::current_login()?;
 
         let edited = self.edit(|draft| {
-            let mut update = service::ServiceUpdate { id, version, spec, rollback, author };
-            if is_earlier_client {
-                update.infer_author(draft.state());
-            }
+            let update = service::ServiceUpdate { id, version, spec, rollback, author };
 
             let review = update.begin_review(draft);
             let now = draft.state().time();

@@ -23,15 +23,13 @@ impl ControlApi {
         &self,
         request: tonic::Request<Streaming<pb::ProposedChange>>,
     ) -> Result<Response<pb::CheckChangesResponse>, Status> {
-        let is_full_client = rpc::admission::is_from_full_client(&request);
         let mut changes = request.into_inner();
 
         let state = self.read().await?;
         let principal = super::access::principal(&self.store.state())?;
         let mut checker = Checker::new(&state, raft_store::clock::now())
             .on_behalf_of(principal)
-            .with_disconnected_nodes(self.table_watchers.disconnected(&state))
-            .with_full_client(is_full_client);
+            .with_disconnected_nodes(self.table_watchers.disconnected(&state));
 
         let stalled = |_| Status::deadline_exceeded("the client stopped sending changes");
         while let Some(change) =

@@ -24,7 +24,7 @@ fn caller_ip<T>(request: &Request<T>) -> Result<String, Status> {
     Ok(addr.map(|addr| addr.ip().to_string()).unwrap_or_default())
 }
 
-/// Returns the time of the agent's wall clock. Stock engines and agents of 0.6.0 send none.
+/// Returns the time of the agent's wall clock. Stock engines send none.
 fn reported_time<T>(request: &Request<T>) -> Option<Timestamp> {
     request.metadata().get(NODE_TIME_KEY)?.to_str().ok()?.parse().ok().map(Timestamp)
 }

@@ -123,7 +123,7 @@ impl rpc::v1::image_store_server::ImageStore for ImageStore {
 
     async fn prepare_content(&self, request: Request<pb::ImageBlob>) -> Reply<pb::BlobList> {
         let blob = Blob::try_from(request.into_inner()).map_err(malformed)?;
-        image::content::check(&self.store.state(), blob).map_err(super::error_status)?;
+        image::content::check(blob).map_err(super::error_status)?;
         let missing = self.lease([blob].into())?;
         Ok(Response::new(missing.into_iter().collect()))
     }

@@ -1,86 +1,56 @@
 //! Escapes the labels and port names that a service had before a release reserved them.
 //!
-//! The control API rejects a setting that is invalid or above the feature level. A stored one must
-//! therefore come from a release in which the name meant nothing, and it must keep meaning nothing.
-//! This stage runs first, and the level is not raised before it has finished.
+//! Every release has rejected a setting that is invalid or above the feature level. A stored one
+//! must therefore come from a release in which the name meant nothing, and it must keep meaning
+//! nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_state::{Action, Change, Guard, Plan, State, Step};
+use cluster_state::{Action, Guard, State, Step};
 use run_options::RunOptions;
 use types::container::Mount;
-use types::level::{NEWEST, SHARED_NETWORKS};
 use types::service::{PortConfig, PublishMode};
 use types::settings::escaped::{self, Name};
 use types::settings::{self, Carrier};
-use types::{Service, ServiceId, ServiceSpec, Task, Timestamp, seed, shared_network};
+use types::{Service, ServiceSpec, Task, seed};
 use volume_operations::BackupSettings;
 
-/// The stage that escapes reserved names.
-#[derive(Debug)]
-pub(crate) struct NameEscaper {
-    /// The feature level at the last plan, or `None` if there can be nothing to escape.
-    level: Option<u32>,
-    marked: BTreeSet<ServiceId>,
-}
+/// The names that were reserved after 0.1.0, each with the level from which it is a setting. A name
+/// that ends with punctuation is a prefix.
+const RESERVED_SINCE: [(Carrier, &str, u32); 17] = [
+    (Carrier::PortName, "swarm.localhost", 2),
+    (Carrier::PortName, "swarm.only:", 3),
+    (Carrier::ContainerLabel, "swarmd.run.", 3),
+    (Carrier::ContainerLabel, "swarmd.run.network-mode", 4),
+    (Carrier::ContainerLabel, "swarm.one-off", 4),
+    (Carrier::ContainerLabel, "swarm.volume.image", 4),
+    (Carrier::ContainerLabel, "swarmd.keep-logs", 5),
+    (Carrier::VolumeLabel, "swarm.volume.must-exist", 3),
+    (Carrier::VolumeLabel, "swarm.volume.seed", 3),
+    (Carrier::VolumeLabel, "swarm.volume.backup.timeout", 4),
+    (Carrier::VolumeLabel, "swarm.volume.copies", 4),
+    (Carrier::VolumeLabel, "swarm.volume.first-node", 4),
+    (Carrier::VolumeLabel, "swarm.volume.host-path", 4),
+    (Carrier::VolumeLabel, "swarm.volume.replicated", 4),
+    (Carrier::VolumeLabel, "swarm.volume.replicated-with", 4),
+    (Carrier::VolumeLabel, "swarm.volume.seed.owner", 4),
+    (Carrier::VolumeLabel, "swarm.volume.multi-writer", 6),
+];
 
-impl NameEscaper {
-    pub(crate) fn new(view: &State) -> Self {
-        let level = level_to_check(view);
-        let marked = if level.is_some() {
-            view.services().iter().map(|service| service.id).collect()
-        } else {
-            BTreeSet::new()
-        };
-        Self { level, marked }
-    }
+/// The flags that clients have sent at any level, like the backup labels that are not listed above.
+/// A valid one is therefore always a setting.
+const FLAGS_AT_ANY_LEVEL: [&str; 3] =
+    ["swarm.volume.pin", "swarm.volume.exclusive", "swarm.volume.external"];
 
-    pub(crate) fn observe(&mut self, change: &Change) {
-        if let Some(level) = self.level
-            && let Change::Service(diff) = change
-            && escaped_spec(&diff.latest().spec, level).is_some()
-        {
-            self.marked.insert(diff.latest().id);
-        }
-    }
-
-    pub(crate) fn plan(&mut self, view: &State, _: Timestamp) -> Plan {
-        if self.level.is_some() {
-            self.level = level_to_check(view);
-        }
-
-        let mut plan = Plan::default();
-        // A service stays marked until nothing is left to do, because a step may be dropped.
-        self.marked.retain(|id| {
-            let planned = plan.steps.len();
-            if let Some(level) = self.level
-                && let Some(service) = view.services().get(*id)
-            {
-                plan.steps.extend(escape_steps(view, service, level));
-            }
-            plan.steps.len() > planned
-        });
-        plan
-    }
-}
-
-/// Returns whether the stage still has work to do.
-pub fn are_pending(view: &State) -> bool {
-    let Some(level) = level_to_check(view) else {
-        return false;
-    };
-    view.services().iter().any(|service| !escape_steps(view, service, level).is_empty())
-}
-
-/// Returns the feature level, unless it is the newest, which no earlier release can write to.
-fn level_to_check(view: &State) -> Option<u32> {
-    let level = view.feature_level();
-    (view.cluster().is_some() && level < NEWEST).then_some(level)
+/// Returns the steps that escape all names which are not settings at the state's level.
+pub(crate) fn escape_steps(state: &State) -> Vec<Step> {
+    let level = state.feature_level();
+    state.services().iter().flat_map(|service| escape_service(state, service, level)).collect()
 }
 
 /// Escapes the names of a service and of its tasks alike, so that no task becomes outdated.
-fn escape_steps(view: &State, old: &Service, level: u32) -> Vec<Step> {
+fn escape_service(view: &State, old: &Service, level: u32) -> Vec<Step> {
     let mut steps = Vec::new();
     let mut service = old.clone();
     if orchestrator::amend(view, &mut service, |spec| escape(spec, level)) {
@@ -119,8 +89,7 @@ fn escaped_spec(spec: &ServiceSpec, level: u32) -> Option<Arc<ServiceSpec>> {
 fn escape(spec: &mut ServiceSpec, level: u32) {
     if let Some(container) = spec.task.container_mut() {
         escaped::escape_labels(Carrier::ContainerLabel, &mut container.labels, |name| {
-            let is_early = name.key == shared_network::LABEL && level < SHARED_NETWORKS;
-            needs_higher_level(name, level) || is_early || is_invalid_run_option(name)
+            needs_higher_level(name, level) || is_invalid_run_option(name)
         });
         for mount in &mut container.mounts {
             escape_mount(mount, level);
@@ -132,8 +101,19 @@ fn escape(spec: &mut ServiceSpec, level: u32) {
     }
 }
 
+/// Returns the level from which a name is a setting, if [`RESERVED_SINCE`] lists it.
+fn reserved_since(name: Name<'_>) -> Option<u32> {
+    let matches =
+        |key: &str| name.key == key || (key.ends_with(['.', ':']) && name.key.starts_with(key));
+    RESERVED_SINCE
+        .iter()
+        .filter(|(carrier, key, _)| *carrier == name.carrier && matches(key))
+        .map(|(.., level)| *level)
+        .max()
+}
+
 fn needs_higher_level(name: Name<'_>, level: u32) -> bool {
-    name.setting().is_some_and(|setting| level < setting.level.number())
+    reserved_since(name).is_some_and(|since| level < since)
 }
 
 fn is_invalid_run_option(name: Name<'_>) -> bool {
@@ -149,13 +129,9 @@ fn escape_mount(mount: &mut Mount, level: u32) {
     };
 
     escaped::escape_labels(Carrier::VolumeLabel, &mut volume.labels, |name| {
-        let setting = name.setting();
-        // Clients of 0.3.0 send backup labels and flags at any level, so a valid one is a setting.
-        let waits_for_level =
-            setting.is_some_and(|setting| matches!(setting.level, settings::Level::Custom(_)));
-        if name.is_backup_label() && (waits_for_level || setting.is_none()) {
+        if name.is_backup_label() && reserved_since(name).is_none() {
             has_invalid_backup
-        } else if waits_for_level && settings::is_boolean(name.carrier, name.key) {
+        } else if FLAGS_AT_ANY_LEVEL.contains(&name.key) {
             name.value.parse::<bool>().is_err()
         } else {
             needs_higher_level(name, level) || (name.key == seed::PARTS_LABEL && has_invalid_seed)
