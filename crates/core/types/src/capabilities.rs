@@ -74,8 +74,6 @@ table! {
         BlockedMesh => (NETWORK, "swarmd-mesh-blocked"),
         /// It runs tasks with routes.
         Routes => (INGRESS, "routes"),
-        /// Its proxy knows the keys of [`crate::route::Route::is_extended`].
-        ExtendedRoutes => (INGRESS, "middleware"),
         /// Its proxy reaches other proxies through WireGuard, and is reached there.
         TunneledHop => (INGRESS, "tunnel"),
         /// It fetches stored images.
@@ -96,8 +94,6 @@ table! {
         HostPaths => (FEATURE, "host-path"),
         /// It supports run options.
         RunOptions => (FEATURE, "run-options"),
-        /// Its tasks can share a network namespace.
-        SharedNetworks => (FEATURE, "shared-networks"),
         /// It isolates the tasks of [copies](crate::copies), and deletes their volumes.
         StackCopies => (FEATURE, "stack-copies"),
     }
@@ -128,7 +124,7 @@ pub enum Plugin {
     Capability(Capability),
     /// One thing of a family, with its name.
     Named(Family, String),
-    /// An entry that is in neither table: a real plugin, or an entry of a later release.
+    /// An entry that is in neither table: a real plugin, or an entry of another release.
     Other(PluginDescription),
 }
 
@@ -272,7 +268,7 @@ mod tests {
     use super::*;
 
     /// The entries that releases have stored and sent. Never change one.
-    const RELEASED: [(Capability, &str, &str); 21] = [
+    const RELEASED: [(Capability, &str, &str); 19] = [
         (Capability::OverlayNetworks, "Network", "swarmd"),
         (Capability::Encryption, "Network", "swarmd-wireguard"),
         (Capability::InterfaceSysctls, "Network", "swarmd-interface-sysctls"),
@@ -281,7 +277,6 @@ mod tests {
         (Capability::LocalNetworks, "Network", "swarmd-local-networks"),
         (Capability::BlockedMesh, "Network", "swarmd-mesh-blocked"),
         (Capability::Routes, "Ingress", "routes"),
-        (Capability::ExtendedRoutes, "Ingress", "middleware"),
         (Capability::TunneledHop, "Ingress", "tunnel"),
         (Capability::StoredImages, "Image", "cluster-store"),
         (Capability::Standalone, "Runtime", "standalone"),
@@ -292,7 +287,6 @@ mod tests {
         (Capability::Undelete, "Feature", "undelete"),
         (Capability::HostPaths, "Feature", "host-path"),
         (Capability::RunOptions, "Feature", "run-options"),
-        (Capability::SharedNetworks, "Feature", "shared-networks"),
         (Capability::StackCopies, "Feature", "stack-copies"),
     ];
 

@@ -164,29 +164,29 @@ impl<'a> NodeConditions<'a> {
         routes.split(' ').take(ROUTES_MAX).filter_map(|text| text.parse().ok())
     }
 
-    /// The subnet of a bridge, if the node has it. Nodes of 0.5.0 and earlier report none.
+    /// The subnet of a bridge, if the node has it.
     pub fn subnet_of(self, bridge: GatewayBridge) -> Option<Subnet> {
         self.get(bridge.label)?.parse().ok()
     }
 
-    /// See [`EngineLabel::LinkMtu`]. Nodes before 0.4.0 report none.
+    /// See [`EngineLabel::LinkMtu`].
     pub fn link_mtu(self) -> Option<u16> {
         self.get(EngineLabel::LinkMtu)?.parse().ok()
     }
 
-    /// See [`EngineLabel::AdvertisedAddresses`]. Nodes before 0.7.0 report none.
+    /// See [`EngineLabel::AdvertisedAddresses`].
     pub fn advertised_addresses(self) -> impl Iterator<Item = IpAddr> {
         let addresses = self.get(EngineLabel::AdvertisedAddresses).unwrap_or_default();
         addresses.split_whitespace().take(ADVERTISED_MAX).filter_map(|text| text.parse().ok())
     }
 
-    /// See [`EngineLabel::UnreachedProxies`]. Nodes before 0.7.0 report none.
+    /// See [`EngineLabel::UnreachedProxies`].
     pub fn unreached_proxies(self) -> impl Iterator<Item = NodeId> {
         let nodes = self.get(EngineLabel::UnreachedProxies).unwrap_or_default();
         nodes.split_whitespace().take(SILENT_PEERS_MAX).filter_map(|id| id.parse().ok())
     }
 
-    /// See [`EngineLabel::HasVisitors`]. Nodes before 0.7.0 do not report it.
+    /// See [`EngineLabel::HasVisitors`].
     pub fn has_visitors(self) -> bool {
         self.get(EngineLabel::HasVisitors).is_some()
     }
@@ -196,18 +196,18 @@ impl<'a> NodeConditions<'a> {
         self.get(EngineLabel::AnswersProbes).is_some()
     }
 
-    /// See [`EngineLabel::SilentPeers`]. Nodes before 0.6.0 report none.
+    /// See [`EngineLabel::SilentPeers`].
     pub fn silent_peers(self) -> impl Iterator<Item = NodeId> {
         let peers = self.get(EngineLabel::SilentPeers).unwrap_or_default();
         peers.split_whitespace().take(SILENT_PEERS_MAX).filter_map(|id| id.parse().ok())
     }
 
-    /// See [`EngineLabel::FiltersSenders`]. Nodes before 0.7.0 cannot.
+    /// See [`EngineLabel::FiltersSenders`].
     pub fn filters_senders(self) -> bool {
         self.get(EngineLabel::FiltersSenders).is_some()
     }
 
-    /// See [`EngineLabel::IgnoresMemoryLimits`]. Nodes before 0.7.0 do not report it.
+    /// See [`EngineLabel::IgnoresMemoryLimits`].
     pub fn ignores_memory_limits(self) -> bool {
         self.get(EngineLabel::IgnoresMemoryLimits).is_some()
     }
@@ -233,7 +233,7 @@ impl<'a> NodeConditions<'a> {
         self.get(EngineLabel::FullMountDisks)
     }
 
-    /// See [`EngineLabel::RoomForCopies`]. Nodes before 0.7.0 do not report it.
+    /// See [`EngineLabel::RoomForCopies`].
     pub fn room_for_copies(self) -> Option<u64> {
         self.get(EngineLabel::RoomForCopies)?.parse().ok()
     }
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn the_released_labels_are_read() {
         let labels = labels(&[
-            ("swarm.agent", "0.5.0"),
+            ("swarm.agent", "0.8.0"),
             ("swarm.images", "redis:7 nginx@sha256:01"),
             ("swarm.routes", "10.0.0.0/8 172.17.0.0/16"),
             ("swarm.link-mtu", "1420"),
@@ -292,7 +292,7 @@ mod tests {
         ]);
         let conditions = NodeConditions::of(&labels);
 
-        assert_eq!(conditions.agent_version(), Some("0.5.0"));
+        assert_eq!(conditions.agent_version(), Some("0.8.0"));
         assert_eq!(conditions.images().collect::<Vec<_>>(), ["redis:7", "nginx@sha256:01"]);
         let routes: Vec<_> = conditions.routes().map(|route| route.to_string()).collect();
         assert_eq!(routes, ["10.0.0.0/8", "172.17.0.0/16"]);

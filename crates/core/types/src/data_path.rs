@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use crate::{Capability, Node, NodeId, NodeState, Timestamp};
 
 /// What a node needs to list [`Capability::Encryption`].
-pub const REQUIREMENTS: &str = "swarmd 0.3.0 with Docker, wireguard-tools, and wireguard-go if \
-                                the kernel has no WireGuard";
+pub const REQUIREMENTS: &str =
+    "swarmd with Docker, wireguard-tools, and wireguard-go if the kernel has no WireGuard";
 
 /// The maximum number of interfaces, and of addresses, that are stored per node.
 pub const LINKS_MAX: usize = 32;

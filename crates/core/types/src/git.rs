@@ -300,15 +300,6 @@ impl Hold {
     /// All causes.
     pub const ALL: [Self; 4] = [Self::Files, Self::Variables, Self::Unapplied, Self::Losses];
 
-    /// Returns the cause that a cluster stores for this one at a feature level.
-    #[must_use]
-    pub fn at_level(self, level: u32) -> Self {
-        match self {
-            Self::Unapplied if level < crate::level::UNAPPLIED_COMMITS => Self::Variables,
-            hold => hold,
-        }
-    }
-
     /// Returns the name in records and messages.
     pub fn name(self) -> &'static str {
         match self {

@@ -55,21 +55,17 @@ pub struct DigestError(String);
 
 impl Sha256 {
     /// Reads 64 lower-case hexadecimal digits.
-    pub fn from_hex(hex: &str) -> Option<Self> {
-        let is_digit = |b: u8| matches!(b, b'0'..=b'9' | b'a'..=b'f');
-        if hex.len() != 64 || !hex.bytes().all(is_digit) {
+    pub fn from_hex(digits: &str) -> Option<Self> {
+        if digits.contains(char::is_uppercase) {
             return None;
         }
-        let mut bytes = [0; 32];
-        for (at, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).ok()?;
-        }
-        Some(Self(bytes))
+
+        hex::FromHex::from_hex(digits).ok().map(Self)
     }
 
     /// The digits without the algorithm.
     pub fn hex(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.0)
     }
 }
 
@@ -213,7 +209,7 @@ pub enum ImageKind {
 /// What was known about a project when it built an image.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Builder {
-    /// Nothing: the client or the feature level was too old.
+    /// Stored by releases that recorded nothing about it.
     #[default]
     Unknown,
     /// It was named only by its directory.
@@ -282,11 +278,6 @@ pub struct ProjectBuild {
 }
 
 impl ProjectBuild {
-    /// Returns whether it has a field of [`crate::level::BUILD_ORIGINS`].
-    pub fn has_origin(&self) -> bool {
-        self.builder != Builder::Unknown || !self.checkout.is_empty() || !self.replaced.is_empty()
-    }
-
     /// Takes the project's tag from the image.
     pub fn untag(&mut self) {
         self.tagged_at = None;
@@ -317,7 +308,8 @@ pub struct StoredImage {
     pub manifest: Manifest,
     /// The stacks whose releases have used it since it was last pushed.
     pub released_by: BTreeSet<String>,
-    /// Whether its last push is known to be an `image push`. Until 0.5.0, builds looked the same.
+    /// Whether its last push is known to be an `image push`. Some stored images have no known
+    /// origin.
     pub is_explicit: bool,
     /// The builds that have resulted in it, by project.
     pub builds: BTreeMap<String, ProjectBuild>,
@@ -395,7 +387,7 @@ pub fn build_name(project: &str, name: &str) -> String {
     let component = if project.split(['-', '_']).all(is_word) {
         project.to_owned()
     } else {
-        project.bytes().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(project)
     };
     format!("build.{}", qualified(name).replacen(PREFIX, &format!("{PREFIX}{component}/"), 1))
 }

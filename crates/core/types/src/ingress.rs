@@ -104,7 +104,7 @@ pub struct Proxy {
     pub fingerprint: String,
     /// The proxy's current problems.
     pub problems: Vec<String>,
-    /// What the node knows about each floating address. Release 0.3.0 reports none.
+    /// What the node knows about each floating address.
     pub addresses: Vec<address::AddressReport>,
 }
 

@@ -75,9 +75,7 @@ impl<'a> Prerequisite<'a> {
 impl fmt::Display for Prerequisite<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Support => {
-                f.write_str("support for this network driver, which needs swarmd 0.5.0")
-            }
+            Self::Support => f.write_str("support for this network driver, which needs swarmd"),
             Self::Interface(name) => write!(
                 f,
                 "parent interface {name} (add it, or name each node's own with --config-from)"

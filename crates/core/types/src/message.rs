@@ -4,8 +4,8 @@
 //! code that masks or shortens the quote has only its text. Writers and readers take that text from
 //! this module, so that they agree.
 //!
-//! Older nodes write these messages, and stored tasks keep them. If you reword one, its readers
-//! must still recognize the released form.
+//! Stored tasks keep these messages. If you reword one, its readers must still recognize the
+//! released form.
 
 use crate::TaskState;
 
@@ -22,7 +22,7 @@ pub const NON_ZERO_EXIT: &str = "task: non-zero exit (";
 pub const OUT_OF_MEMORY: &str = "killed for using more memory";
 
 /// Begins the error of a task without a memory limit that has used up its node's memory. It begins
-/// with [`OUT_OF_MEMORY`], so that older managers recognize it.
+/// with [`OUT_OF_MEMORY`], so that the readers of that message recognize it too.
 pub const NODE_OUT_OF_MEMORY: &str = "killed for using more memory than its node had left";
 
 /// Is in the error of a task that has failed after the kernel killed one of its other processes.
@@ -106,6 +106,9 @@ pub const NO_REPOSITORY: &str = "holds no backup of volume";
 
 /// The status of a node that is down because it has left. Clients recognize it.
 pub const HAS_LEFT: &str = "it has left the cluster";
+
+/// Begins the status of a node that is down only because its `swarmd` is too old for the managers.
+pub const NEEDS_UPGRADE: &str = "upgrade swarmd on this node";
 
 /// Ends the refusal to remove a node that is still a manager. The wording is Docker's.
 pub const MUST_BE_DEMOTED: &str = "It must be demoted to worker before removal";

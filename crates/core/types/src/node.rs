@@ -5,7 +5,6 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use crate::capabilities::Capabilities;
-use crate::compat;
 use crate::conditions::EngineLabel;
 use crate::data_path::DataPath;
 use crate::id::NodeId;
@@ -189,11 +188,7 @@ impl NodeDescription {
 
     /// Returns whether the node is certain to report its volumes. Only `swarmd` does so.
     pub fn reports_volumes(&self) -> bool {
-        let Some(version) = self.engine.conditions().agent_version() else {
-            return false;
-        };
-
-        self.has_docker_engine() && !compat::lacks_inventory(version)
+        self.runs_swarmd() && self.has_docker_engine()
     }
 
     /// Returns whether the node reports that it runs `swarmd` and not a stock Docker Engine.
@@ -419,7 +414,7 @@ pub const NODE_TIME_KEY: &str = "swarm-node-time";
 pub const UNKNOWN_TAG: &str = "manifest unknown";
 
 /// The session ID that the keep-alive process sends in heartbeats while the node's tasks keep
-/// running. An older manager rejects it like any unknown session.
+/// running.
 pub const ABSENCE_TASKS_RUN: &str = "absent.tasks-run";
 
 /// The session ID that tells the leader to stop waiting for the node.

@@ -146,8 +146,8 @@ impl PortScope {
 }
 
 impl PortConfig {
-    /// Returns whether the port's name begins with [`PREFIX`]. Earlier releases ignore the scope
-    /// and would open such a port everywhere.
+    /// Returns whether the port's name begins with [`PREFIX`]. Stock engines ignore the scope and
+    /// would open such a port everywhere.
     pub fn is_scoped(&self) -> bool {
         self.name.starts_with(PREFIX)
     }

@@ -1,12 +1,13 @@
 //! Machine-readable task reasons and update origins. Decisions use these, not the messages.
 //!
-//! Feature level 1, stock engines and 0.1.0 agents provide only messages. [`crate::compat`] is the
-//! one place that derives a reason from a message.
+//! Stock engines report only messages, and some stored tasks and updates have nothing else. This
+//! module derives a reason from them. It has its own copies of the released messages, so it still
+//! recognizes them if other code rewords its messages.
 
+use crate::message;
 use crate::service::{UpdateState, UpdateStatus};
 use crate::task::TaskStatus;
 use crate::task_state::TaskState;
-use crate::{compat, message};
 
 /// Why a task waits for a node, or why it has ended. Each belongs to one state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,10 +82,10 @@ impl TaskReason {
 }
 
 impl TaskStatus {
-    /// Why the task waits for a node or has ended, at any feature level.
+    /// Why the task waits for a node or has ended.
     pub fn reason(&self) -> Option<TaskReason> {
         let stated = self.stated_reason.filter(|r| r.state() == self.state);
-        stated.or_else(|| compat::reason_from_message(self))
+        stated.or_else(|| reason_from_message(self))
     }
 
     /// Returns whether the task's container runs, but fails the check of one of its routes. Nodes
@@ -95,7 +96,7 @@ impl TaskStatus {
     }
 
     /// Returns whether a task of a drill has passed a health check or the probes of its routes.
-    /// Nodes report that only as a message, and those of 0.6.0 never do.
+    /// Nodes report that only as a message.
     pub fn has_proof_of_start(&self) -> bool {
         self.message.starts_with(message::STARTED_WITH_PROOF)
     }
@@ -166,11 +167,40 @@ pub enum UpdateOrigin {
 }
 
 impl UpdateStatus {
-    /// Returns the trigger of an update or rollback in progress, at any feature level.
+    /// Returns the trigger of an update or rollback in progress.
     pub fn origin(&self) -> Option<UpdateOrigin> {
-        let from_message = || compat::origin_from_message(&self.message);
+        let from_message = || origin_from_message(&self.message);
         matches!(self.state, UpdateState::Updating | UpdateState::RollbackStarted)
             .then(|| self.stated_origin.unwrap_or_else(from_message))
+    }
+}
+
+/// Infers the reason of a status that has only a state and a message.
+fn reason_from_message(status: &TaskStatus) -> Option<TaskReason> {
+    let starts_with = |prefix: &str| status.err.starts_with(prefix);
+    Some(match status.state {
+        TaskState::New if !status.err.is_empty() => TaskReason::Unallocated,
+        TaskState::Pending if !status.err.is_empty() => TaskReason::Unplaceable,
+        TaskState::Complete => TaskReason::Finished,
+        TaskState::Failed if starts_with("killed for using more memory") => TaskReason::OutOfMemory,
+        TaskState::Failed if starts_with(message::UNHEALTHY) => TaskReason::Unhealthy,
+        TaskState::Failed if status.err.ends_with("dockerexec: unhealthy container") => {
+            TaskReason::Unhealthy
+        }
+        TaskState::Failed => TaskReason::Failed,
+        TaskState::Rejected => TaskReason::Rejected,
+        TaskState::Shutdown => TaskReason::Ordered,
+        TaskState::Orphaned => TaskReason::Orphaned,
+        _ => return None,
+    })
+}
+
+/// Infers the trigger of an update that has only a message.
+fn origin_from_message(message: &str) -> UpdateOrigin {
+    match message {
+        "update resumed" | "rollback resumed" => UpdateOrigin::Resumed,
+        text if text.starts_with("update rolled back ") => UpdateOrigin::Failure,
+        _ => UpdateOrigin::Asked,
     }
 }
 
@@ -193,12 +223,12 @@ mod tests {
     }
 
     #[test]
-    fn level_1_managers_classify_every_exit_the_same() {
+    fn exit_without_a_stated_reason_is_classified_the_same() {
         for reason in TaskReason::ALL {
-            let new = status(reason.state(), "why", Some(reason));
-            let old = status(reason.state(), "why", None);
+            let stated = status(reason.state(), "why", Some(reason));
+            let inferred = status(reason.state(), "why", None);
             let judged = |s: &TaskStatus| (s.has_failed(), s.has_finished());
-            assert_eq!(judged(&new), judged(&old), "{reason:?}");
+            assert_eq!(judged(&stated), judged(&inferred), "{reason:?}");
         }
     }
 

@@ -46,7 +46,7 @@ pub struct Release {
     pub origin: Origin,
     /// How it is carried out.
     pub policy: Policy,
-    /// The settings of the project; `None` if it began below the level that stores them.
+    /// The settings of the project; `None` if the stored record lacks them.
     pub settings: Option<ProjectSettings>,
     /// Its progress or outcome.
     pub state: ReleaseState,

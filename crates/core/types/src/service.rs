@@ -319,7 +319,7 @@ pub struct UpdateStatus {
     pub completed_at: Timestamp,
     /// A human-readable status.
     pub message: String,
-    /// The trigger, stored from feature level 2. [`Self::origin`] works at any level.
+    /// The trigger, if it was stored. Prefer [`Self::origin`], which otherwise infers it.
     pub stated_origin: Option<crate::reason::UpdateOrigin>,
     /// The canary phase, if the service uses canaries.
     pub canary: CanaryPhase,

@@ -1,7 +1,7 @@
 //! The settings that extend SwarmKit's specs.
 //!
-//! [`SETTINGS`] declares each setting once. Label encoding, feature level checks, role checks and
-//! the output of `inspect` derive from it, and a test compares the label reference with it.
+//! [`SETTINGS`] declares each setting once. Label encoding, role checks and the output of
+//! `inspect` derive from it, and a test compares the label reference with it.
 //! [`CLIENT_LABELS`] declares the labels that begin with `swarmctl.`.
 //! `design/checklists.md` lists the steps for adding a setting.
 
@@ -16,11 +16,9 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use checks::{
-    admin_only, client_level, deployers_may_set, is_boolean, required_levels, storage_level,
-};
+pub use checks::{admin_only, deployers_may_set, is_boolean};
 pub use client_labels::{CLIENT_LABELS, ClientLabel, Holder, Party, is_admin_label};
 pub use inspect::is_duration_field;
 pub use parse::percent;
-pub use row::{Access, Carrier, InspectFields, InspectValue, Level, Setting};
+pub use row::{Access, Carrier, InspectFields, InspectValue, Setting};
 pub use table::{RUN_OPTIONS_PREFIX, SETTINGS};

@@ -1,7 +1,7 @@
 //! Sizes as people write them: `1024`, `512m`, `1.5G` or `20 GiB`.
 //!
 //! Every unit is a power of 1024, whatever it is called. A setting that is stored as text must not
-//! accept more than earlier releases do, because their managers and proxies read it too.
+//! accept more than the last release does, because its managers and proxies read it too.
 
 /// A kibibyte, in bytes.
 pub const KIB: u64 = 1 << 10;

@@ -199,8 +199,7 @@ pub struct Task {
     pub job_iteration: Option<u64>,
     /// Cluster volumes it mounts.
     pub volumes: Vec<VolumeAttachment>,
-    /// The cause of an eviction, stored from feature level 2. `cluster_state::State::eviction`
-    /// works at any level.
+    /// The cause of an eviction.
     pub eviction: Option<Box<Eviction>>,
 }
 
@@ -317,8 +316,8 @@ pub struct TaskStatus {
     pub message: Cow<'static, str>,
     /// A human-readable error; empty if there is none.
     pub err: Box<str>,
-    /// The reason, if it was reported and the feature level stores it. Prefer [`Self::reason`],
-    /// which otherwise infers the reason from the state and the error.
+    /// The reason, if it was reported. Prefer [`Self::reason`], which otherwise infers the
+    /// reason from the state and the error.
     pub stated_reason: Option<TaskReason>,
     /// The container, once there is one.
     pub container: Option<Box<ContainerStatus>>,

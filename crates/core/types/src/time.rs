@@ -68,33 +68,10 @@ fn nanos(d: Duration) -> u64 {
 impl fmt::Display for Timestamp {
     /// RFC 3339 in UTC with nanoseconds, as Docker prints times.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let secs = self.secs();
-        let (days, rest) = (secs / 86_400, secs % 86_400);
-        let (year, month, day) = civil_from_days(days);
-        write!(
-            f,
-            "{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}.{:09}Z",
-            rest / 3600,
-            rest % 3600 / 60,
-            rest % 60,
-            self.subsec_nanos()
-        )
+        // Every value is in range: ours end in the year 2554.
+        let time = jiff::Timestamp::from_nanosecond(self.0.into()).map_err(|_| fmt::Error)?;
+        write!(f, "{time:.9}")
     }
-}
-
-/// Days since the epoch to year, month, day (Howard Hinnant, "chrono-compatible low-level date
-/// algorithms").
-fn civil_from_days(days: u64) -> (u64, u64, u64) {
-    let z = days + 719_468;
-    let era = z / 146_097;
-    let doe = z % 146_097;
-    let yoe = (doe - doe / 1460 + doe / 36_524 - doe / 146_096) / 365;
-    let doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
-    let mp = (5 * doy + 2) / 153;
-    let day = doy - (153 * mp + 2) / 5 + 1;
-    let month = if mp < 10 { mp + 3 } else { mp - 9 };
-    let year = yoe + era * 400 + u64::from(month <= 2);
-    (year, month, day)
 }
 
 #[cfg(test)]
@@ -108,6 +85,7 @@ mod tests {
         assert_eq!(leap_day.to_string(), "2024-02-29T12:00:00.000000005Z");
         let year_end = Timestamp::from_secs(1_798_761_599);
         assert_eq!(year_end.to_string(), "2026-12-31T23:59:59.000000000Z");
+        assert_eq!(Timestamp::MAX.to_string(), "2554-07-21T23:34:33.709551615Z");
     }
 
     #[test]

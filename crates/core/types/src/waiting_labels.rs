@@ -5,8 +5,7 @@
 
 use crate::meta::Labels;
 
-/// The key prefix of waiting labels. It is not under `swarm.`, where managers at feature level 1
-/// reject unknown keys.
+/// The key prefix of waiting labels.
 pub(crate) const PREFIX: &str = "swarmd.node/";
 
 /// Returns the key of the cluster label that holds a waiting node label.

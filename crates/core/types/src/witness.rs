@@ -6,19 +6,15 @@
 use crate::node::{Availability, Node};
 
 /// The node label that marks a witness. Its value is the node's ID, so that a label of this name
-/// which an earlier release has stored, or which was copied from another node, means nothing.
+/// which a user had set before it was reserved, or which was copied from another node, means
+/// nothing.
 pub const LABEL: &str = "swarm.witness";
 
 /// The name of a witness's executor, which runs no tasks.
 pub const EXECUTOR: &str = "witness";
 
-/// The metadata key with which a manager says that its cluster accepts witnesses, and with which a
-/// joining node asks to be one.
+/// The metadata key with which a joining node asks to be a witness.
 pub const METADATA_KEY: &str = "swarm-witness";
-
-/// Why a cluster below [`crate::level::WITNESSES`] refuses a witness.
-pub const LEVEL_TOO_LOW: &str = "a witness needs feature level 6; upgrade all managers to 0.6.0 or \
-                                 later, and wait until the level has risen";
 
 /// Returns whether the value of a node's [`LABEL`] marks it as a witness.
 pub fn is_marked(node_id: &str, label: Option<&String>) -> bool {

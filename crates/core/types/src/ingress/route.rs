@@ -11,8 +11,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 pub use self::fields::quote;
-use self::middleware::{ERROR_PAGE, MIDDLEWARES, MiddlewareKey, URL, USERS_SECRET};
-use crate::level;
+use self::middleware::{MIDDLEWARES, MiddlewareKey, URL};
 
 /// The key prefix of route labels. The rest of the key is the name of the route.
 pub const LABEL_PREFIX: &str = "swarm.route.";
@@ -166,41 +165,26 @@ impl Route {
         self.protections().next().is_some()
     }
 
-    /// Returns whether the route uses a key that the proxies of release 0.3.0 do not know.
-    pub fn is_extended(&self) -> bool {
-        self.host == ANY_HOST
-            || self.tls
-            || self.scheme != Scheme::Https
-            || self.rule.is_some()
-            || self.priority.is_some()
-            || self.router.is_some()
-            || !self.middlewares.is_empty()
+    /// Returns only what a task's node needs to probe and drain the task. The rest, which may hold
+    /// password hashes, is for the proxies.
+    pub fn for_node(&self) -> Self {
+        Self {
+            host: match self.host.as_str() {
+                ANY_HOST => "localhost".to_owned(),
+                host => host.to_owned(),
+            },
+            path: self.path.clone(),
+            port: self.port,
+            h2c: self.h2c,
+            tls: self.tls,
+            check: self.check.clone(),
+            drain: self.drain,
+            ..Self::default()
+        }
     }
 
-    /// Returns the feature level that the route's keys need, with their name in errors, if it is
-    /// above that of routes.
-    pub fn level(&self) -> Option<(u32, &'static str)> {
-        if self.long_poll {
-            return Some((level::LONG_POLLS, "a route with long-poll"));
-        }
-
-        let is_new =
-            |key: &str| key == USERS_SECRET || [URL, ERROR_PAGE].contains(&middleware::kind(key));
-        if self.middlewares.iter().any(|(key, _)| is_new(key)) {
-            return Some((
-                level::SITES,
-                "a route with a URL, an error page or users from a secret",
-            ));
-        }
-
-        let name = "a route with middleware, a scheme, a rule or HTTPS to its tasks";
-        let challenge = self.challenge.map(|_| (level::DNS_ZONES, "a route with a challenge"));
-        let extended = self.is_extended().then_some((level::MIDDLEWARE, name));
-        extended.or(challenge)
-    }
-
-    /// Sets the keys of [`Self::is_extended`].
-    fn set_extended(&mut self, key: &str, value: &str) -> Result<(), String> {
+    /// Sets a key that decides which requests match, or that adds a middleware.
+    fn set_matcher_or_middleware(&mut self, key: &str, value: &str) -> Result<(), String> {
         if value.contains(char::is_control) {
             return Err(format!(
                 "the value of {key:?} has a line break or another control character"
@@ -266,7 +250,7 @@ impl Route {
             "long-poll" => {
                 self.long_poll = value.parse().map_err(|_| "long-poll must be true or false")?;
             }
-            _ => self.set_extended(key, value)?,
+            _ => self.set_matcher_or_middleware(key, value)?,
         }
         Ok(())
     }
@@ -351,6 +335,9 @@ fn path(text: &str) -> Result<&str, String> {
 }
 
 /// Reads a duration such as `90s` or `1m30s`.
+///
+/// This is a stored form. The parser of `jiff` rejects some of its spellings, such as `30s1m`, and
+/// accepts others that the last release cannot read, such as `1.5h`.
 pub fn seconds(text: &str) -> Option<Duration> {
     let seconds = |part: &str| {
         let units = [('s', 1), ('m', 60), ('h', 3_600)];

@@ -1,36 +1,9 @@
-//! Finds the feature levels and the role that the settings of a service require.
+//! Finds the role that the settings of a service require.
 
-use super::row::{Access, Carrier, Codec, Level, Setting};
+use super::row::{Access, Carrier, Codec, Setting};
 use super::table::SETTINGS;
 use crate::meta::Labels;
-use crate::route::Route;
 use crate::service::ServiceSpec;
-
-/// Returns each level that the control API must require for a spec, with the feature's name.
-pub fn required_levels(spec: &ServiceSpec) -> impl Iterator<Item = (u32, &'static str)> {
-    SETTINGS
-        .iter()
-        .filter_map(|row| row.level.requirement().filter(|_| is_used(row, spec)))
-        .chain(spec.options.routes.values().filter_map(Route::level))
-}
-
-/// Returns the level below which the cluster state must not store a spec, if there is one.
-pub fn storage_level(spec: &ServiceSpec) -> Option<u32> {
-    let levels = SETTINGS.iter().filter_map(|setting| match setting.level {
-        Level::UnreadableBelow(level, _) if is_used(setting, spec) => Some(level),
-        _ => None,
-    });
-    let routes = spec.options.routes.values().filter_map(Route::level);
-    levels.chain(routes.map(|(level, _)| level)).max()
-}
-
-/// Returns the level that a client must verify before it sends a key, with the feature's name.
-pub fn client_level(carrier: Carrier, key: &str) -> Option<(u32, &'static str)> {
-    match find(carrier, key)?.level {
-        Level::IgnoredBelow(level, name) => Some((level, name)),
-        Level::Any | Level::UnreadableBelow(..) | Level::Custom(_) => None,
-    }
-}
 
 /// Returns the name of the first setting in a spec that only admins may use.
 pub fn admin_only(spec: &ServiceSpec) -> Option<&'static str> {

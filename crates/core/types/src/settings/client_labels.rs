@@ -1,8 +1,8 @@
 //! The labels that begin with `swarmctl.`.
 //!
 //! Every release stores them as plain labels, without a check of their values. Unlike the other
-//! settings, they therefore have no feature level and no codec, and each reader must cope with any
-//! value. `cargo xtask tidy` fails if the code has such a label without a row here.
+//! settings, they therefore have no codec, and each reader must cope with any value.
+//! `cargo xtask tidy` fails if the code has such a label without a row here.
 
 use self::Holder::{Config, Container, Network, Secret, Service, Volume};
 use self::Party::{Agent, Client, EngineApi, Leader, User};
@@ -83,6 +83,7 @@ pub static CLIENT_LABELS: &[ClientLabel] = &[
     row("swarmctl.awaited-logins", &[Service], &[Client], &[Client, Leader], Deployer),
     // The reader ignores a backup command, which could name a service of another stack.
     row("swarmctl.backup", &[Service], &[Client], &[Leader], Deployer),
+    row("swarmctl.backup.exclude", &[Service], &[Client], &[Leader], Deployer),
     row("swarmctl.build-section", &[Service], &[Client], &[Client], Deployer),
     row("swarmctl.content-blob", &[Secret], &[Client], &[Client, Leader], Deployer),
     row("swarmctl.content-of", &[Secret], &[Client], &[Client], Deployer),

@@ -1,7 +1,7 @@
 //! Labels and port names that a service had before a release reserved them.
 //!
-//! Such a name is stored with the prefix [`PREFIX`], so no code takes it for a setting. The leader
-//! adds the prefix (`leadership::reserved_names`), and updates keep it ([`keep`]).
+//! Such a name is stored with the prefix [`PREFIX`], so no code takes it for a setting. The crate
+//! `migration` adds the prefix, and updates keep it ([`keep`]).
 
 use super::row::{Carrier, Setting};
 use crate::backup;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::level::OLDEST;
 use crate::options::{ClusterOptions, Schedule, ServiceOptions};
 
 /// The declaration of one setting.
@@ -12,8 +11,6 @@ pub struct Setting {
     pub key: &'static str,
     /// Where the setting is stored.
     pub carrier: Carrier,
-    /// The feature level that the setting requires.
-    pub level: Level,
     /// Who may set it.
     pub role: Access,
     pub(super) codec: Codec,
@@ -30,7 +27,7 @@ impl Setting {
     }
 }
 
-/// The part of a SwarmKit spec that stores a setting. Older clients preserve all of these.
+/// The part of a SwarmKit spec that stores a setting. Docker's clients preserve all of these.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Carrier {
     /// A label of the service.
@@ -43,43 +40,6 @@ pub enum Carrier {
     PortName,
     /// A label of the cluster.
     ClusterLabel,
-}
-
-/// The feature level of a setting, and who enforces it. The strings name the feature in errors.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Level {
-    /// The setting works at every level.
-    Any,
-    /// Older managers could not decode a log entry with the setting, so both the control API and
-    /// the cluster state reject it below this level.
-    UnreadableBelow(u32, &'static str),
-    /// An older leader would accept the setting and ignore it, so both the control API and the
-    /// client reject it below this level.
-    IgnoredBelow(u32, &'static str),
-    /// The feature's own code decides what happens below this level.
-    Custom(u32),
-}
-
-impl Level {
-    /// Returns the lowest level at which the setting takes effect.
-    pub fn number(self) -> u32 {
-        match self {
-            Self::Any => OLDEST,
-            Self::UnreadableBelow(level, _)
-            | Self::IgnoredBelow(level, _)
-            | Self::Custom(level) => level,
-        }
-    }
-
-    /// Returns the level and feature name, if the control API enforces them.
-    pub(super) fn requirement(self) -> Option<(u32, &'static str)> {
-        match self {
-            Self::UnreadableBelow(level, name) | Self::IgnoredBelow(level, name) => {
-                Some((level, name))
-            }
-            Self::Any | Self::Custom(_) => None,
-        }
-    }
 }
 
 /// The role that a user needs to set a setting.

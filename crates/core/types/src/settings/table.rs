@@ -4,12 +4,15 @@
 //! segments of a released key, such as `swarm.update.`. Released managers reject unknown keys
 //! there, but would store any other key as a plain label and ignore it.
 //!
-//! Released managers also store any container label, volume label and port name. A new one needs
-//! [`Level::IgnoredBelow`], so that [`super::escaped`] can tell it from a name of the user's own.
+//! Released managers also store any container label, volume label and port name. A user may
+//! therefore have a new one already, and the migration must escape it (see [`super::escaped`]).
+//!
+//! Every row works at [`level::PREVIOUS`]. A new row needs a check of [`level::NEWEST`] in the
+//! control API, because the managers of the last release would reject or ignore it.
 
 use super::parse;
 use super::row::InspectValue::{Duration, List, NonZero, Number, Object, Text};
-use super::row::{Access, Carrier, Codec, Field, InspectFields, Level, Setting};
+use super::row::{Access, Carrier, Codec, Field, InspectFields, Setting};
 use crate::members::AnonymousVolumes;
 use crate::options::{Rebalancing, Schedule};
 use crate::service::LOCALHOST_PORT;
@@ -17,9 +20,6 @@ use crate::{backup, claim, level, port_scope, route, seed, waiting_labels};
 
 /// The key prefix of the container labels that store run options.
 pub const RUN_OPTIONS_PREFIX: &str = "swarmd.run.";
-
-const SCALING: Level =
-    Level::UnreadableBelow(level::SCALING, "a canary, a rollback on errors or autoscaling");
 
 /// The role for cluster settings. The authorization layer already restricts all cluster updates to
 /// admins.
@@ -31,14 +31,12 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: RUN_OPTIONS_PREFIX,
         carrier: Carrier::ContainerLabel,
-        level: Level::IgnoredBelow(level::RUN_OPTIONS, "a service with run options"),
         role: Access::ByValue,
         codec: Codec::Verbatim,
     },
     Setting {
         key: "swarm.strategy",
         carrier: Carrier::ServiceLabel,
-        level: Level::Any,
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| text.parse().map(|v| o.strategy = Some(v)),
@@ -49,7 +47,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.priority",
         carrier: Carrier::ServiceLabel,
-        level: Level::Any,
         role: Access::Admin("a priority, which displaces other tasks"),
         codec: Codec::Service(Field {
             parse: |o, text| parse::priority(text).map(|v| o.priority = v),
@@ -60,7 +57,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.affinity",
         carrier: Carrier::ServiceLabel,
-        level: Level::Any,
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| {
@@ -74,7 +70,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.depends-on",
         carrier: Carrier::ServiceLabel,
-        level: Level::Any,
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| parse::dependencies(text).map(|v| o.depends_on = v),
@@ -85,7 +80,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: route::LABEL_PREFIX,
         carrier: Carrier::ServiceLabel,
-        level: Level::IgnoredBelow(level::INGRESS, "a route"),
         role: Access::ByValue,
         codec: Codec::Routes,
     },
@@ -93,7 +87,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.schedule",
         carrier: Carrier::ServiceLabel,
-        level: Level::Any,
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| parse::string(text).map(|v| o.schedule = Some(Schedule::of(v))),
@@ -104,7 +97,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.schedule.time-zone",
         carrier: Carrier::ServiceLabel,
-        level: Level::Any,
         role: Access::Deployer,
         codec: Codec::Schedule(Field {
             parse: |o, text| parse::string(text).map(|v| o.time_zone = v),
@@ -117,7 +109,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.schedule.concurrency",
         carrier: Carrier::ServiceLabel,
-        level: Level::Any,
         role: Access::Deployer,
         codec: Codec::Schedule(Field {
             parse: |o, text| text.parse().map(|v| o.concurrency = v),
@@ -128,7 +119,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.schedule.missed",
         carrier: Carrier::ServiceLabel,
-        level: Level::Any,
         role: Access::Deployer,
         codec: Codec::Schedule(Field {
             parse: |o, text| text.parse().map(|v| o.missed = v),
@@ -139,7 +129,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.schedule.history",
         carrier: Carrier::ServiceLabel,
-        level: Level::Any,
         role: Access::Deployer,
         codec: Codec::Schedule(Field {
             parse: |o, text| parse::count(text).map(|v| o.history = v),
@@ -150,7 +139,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.rebalance",
         carrier: Carrier::ServiceLabel,
-        level: Level::Any,
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| text.parse().map(|v| o.rebalance = v),
@@ -161,7 +149,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.update.progress-deadline",
         carrier: Carrier::ServiceLabel,
-        level: Level::Any,
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| parse::millis(text).map(|v| o.progress_deadline = Some(v)),
@@ -172,7 +159,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.update.first-start-deadline",
         carrier: Carrier::ServiceLabel,
-        level: Level::UnreadableBelow(level::FIRST_START_DEADLINES, "a deadline for a first start"),
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| parse::millis(text).map(|v| o.first_start_deadline = Some(v)),
@@ -183,7 +169,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.update.snapshot",
         carrier: Carrier::ServiceLabel,
-        level: Level::UnreadableBelow(level::LOCAL_SNAPSHOTS, "a snapshot before an upgrade"),
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| parse::true_or_false(text).map(|v| o.snapshot = Some(v)),
@@ -194,7 +179,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.update.snapshot-required",
         carrier: Carrier::ServiceLabel,
-        level: Level::UnreadableBelow(level::WRITERS, "a required snapshot"),
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| parse::true_or_false(text).map(|v| o.requires_snapshot = v),
@@ -206,7 +190,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.schedule.deadline",
         carrier: Carrier::ServiceLabel,
-        level: Level::UnreadableBelow(3, "a deadline for a job"),
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| {
@@ -219,7 +202,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.update.canary",
         carrier: Carrier::ServiceLabel,
-        level: SCALING,
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| parse::count(text).map(|v| o.canary = v),
@@ -230,7 +212,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.update.rollback-on-errors",
         carrier: Carrier::ServiceLabel,
-        level: SCALING,
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| parse::percent(text).map(|v| o.error_margin = v),
@@ -242,7 +223,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.strategy.autoscale",
         carrier: Carrier::ServiceLabel,
-        level: SCALING,
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| text.parse().map(|v| o.autoscale = Some(v)),
@@ -253,7 +233,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: crate::options::STOPPED_LABEL,
         carrier: Carrier::ServiceLabel,
-        level: Level::UnreadableBelow(level::STOPPED_SERVICES, "stopping a service"),
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| parse::stopped(text).map(|v| o.stopped = v),
@@ -264,7 +243,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: crate::members::LABEL,
         carrier: Carrier::ServiceLabel,
-        level: Level::UnreadableBelow(level::MEMBERS, "a set of members"),
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| crate::members::Members::parse_setting(text).map(|v| o.members = v),
@@ -275,7 +253,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: crate::members::ANONYMOUS_VOLUMES_LABEL,
         carrier: Carrier::ServiceLabel,
-        level: Level::UnreadableBelow(level::MEMBERS, "a set of members"),
         role: Access::Deployer,
         codec: Codec::Service(Field {
             parse: |o, text| text.parse().map(|v| o.anonymous_volumes = Some(v)),
@@ -290,7 +267,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: crate::one_off::LABEL,
         carrier: Carrier::ContainerLabel,
-        level: Level::IgnoredBelow(level::ONE_OFFS, "a one-off command"),
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
@@ -298,45 +274,36 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: port_scope::PREFIX,
         carrier: Carrier::PortName,
-        level: Level::IgnoredBelow(
-            level::PORT_SCOPES,
-            "a port with an address, interface or constraint",
-        ),
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
     Setting {
         key: LOCALHOST_PORT,
         carrier: Carrier::PortName,
-        level: Level::IgnoredBelow(level::LOCALHOST_PORTS, "a port on 127.0.0.1"),
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
     Setting {
         key: claim::PIN_LABEL,
         carrier: Carrier::VolumeLabel,
-        level: Level::Custom(level::VOLUME_CLAIMS),
         role: Access::Deployer,
         codec: Codec::Boolean,
     },
     Setting {
         key: claim::EXCLUSIVE_LABEL,
         carrier: Carrier::VolumeLabel,
-        level: Level::Custom(level::VOLUME_CLAIMS),
         role: Access::Deployer,
         codec: Codec::Boolean,
     },
     Setting {
         key: claim::MULTI_WRITER_LABEL,
         carrier: Carrier::VolumeLabel,
-        level: Level::IgnoredBelow(level::MULTI_WRITER_VOLUMES, "a multi-writer volume"),
         role: Access::Deployer,
         codec: Codec::Boolean,
     },
     Setting {
         key: claim::EXTERNAL_LABEL,
         carrier: Carrier::VolumeLabel,
-        level: Level::Custom(level::VOLUME_CLAIMS),
         role: Access::Deployer,
         codec: Codec::Boolean,
     },
@@ -344,7 +311,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: claim::COPIES_LABEL,
         carrier: Carrier::VolumeLabel,
-        level: Level::IgnoredBelow(level::SINGLE_COPIES, "a number of copies for a volume"),
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
@@ -352,7 +318,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: claim::FIRST_NODE_LABEL,
         carrier: Carrier::VolumeLabel,
-        level: Level::IgnoredBelow(level::SINGLE_COPIES, "a first node for a volume"),
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
@@ -360,7 +325,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: crate::replication::REPLICATED_LABEL,
         carrier: Carrier::VolumeLabel,
-        level: Level::IgnoredBelow(level::REPLICATED_VOLUMES, "a replicated volume"),
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
@@ -368,7 +332,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: crate::replication::REPLICATED_WITH_LABEL,
         carrier: Carrier::VolumeLabel,
-        level: Level::IgnoredBelow(level::REPLICATED_VOLUMES, "a replicated volume"),
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
@@ -376,7 +339,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: crate::assignment::MUST_EXIST_LABEL,
         carrier: Carrier::VolumeLabel,
-        level: Level::Custom(level::VOLUME_CLAIMS),
         role: Access::Admin(r#"the label "swarm.volume.must-exist""#),
         codec: Codec::Verbatim,
     },
@@ -384,7 +346,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: seed::PARTS_LABEL,
         carrier: Carrier::VolumeLabel,
-        level: Level::Custom(level::SEEDED_VOLUMES),
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
@@ -392,14 +353,12 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: seed::OWNER_LABEL,
         carrier: Carrier::VolumeLabel,
-        level: Level::IgnoredBelow(level::STORED_CONTENT, "a volume with an owner"),
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
     Setting {
         key: crate::kept_logs::LABEL,
         carrier: Carrier::ContainerLabel,
-        level: Level::IgnoredBelow(level::KEPT_LOGS, "excluding a service from the kept logs"),
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
@@ -407,7 +366,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: crate::image_volume::LABEL,
         carrier: Carrier::ContainerLabel,
-        level: Level::IgnoredBelow(level::IMAGE_VOLUMES, "keeping the volumes of an image"),
         role: Access::Deployer,
         codec: Codec::Verbatim,
     },
@@ -415,7 +373,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: crate::host_path::LABEL,
         carrier: Carrier::VolumeLabel,
-        level: Level::IgnoredBelow(level::HOST_PATHS, "a pinned host path"),
         role: Access::Admin("a bind mount"),
         codec: Codec::Verbatim,
     },
@@ -426,14 +383,10 @@ pub static SETTINGS: &[Setting] = &[
     backup_label(backup::label::COMMAND, Access::Deployer),
     backup_label(backup::label::SERVICE, Access::ByValue),
     backup_label(backup::label::MAX_PAUSE, Access::Deployer),
-    Setting {
-        level: Level::IgnoredBelow(level::BACKUP_CHECKS, "the timeout of a dump"),
-        ..backup_label(backup::label::TIMEOUT, Access::Deployer)
-    },
+    backup_label(backup::label::TIMEOUT, Access::Deployer),
     Setting {
         key: "swarm.strategy",
         carrier: Carrier::ClusterLabel,
-        level: Level::Any,
         role: CLUSTER_ADMIN,
         codec: Codec::Cluster(Field {
             parse: |o, text| text.parse().map(|v| o.strategy = v),
@@ -444,7 +397,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.preemption",
         carrier: Carrier::ClusterLabel,
-        level: Level::Any,
         role: CLUSTER_ADMIN,
         codec: Codec::Cluster(Field {
             parse: |o, text| parse::switch(text).map(|v| o.preemption = v),
@@ -455,7 +407,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarm.rebalancing",
         carrier: Carrier::ClusterLabel,
-        level: Level::Any,
         role: CLUSTER_ADMIN,
         codec: Codec::Cluster(Field {
             parse: |o, text| text.parse().map(|v| o.rebalancing = Some(v)),
@@ -467,21 +418,18 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: level::POLICY_LABEL,
         carrier: Carrier::ClusterLabel,
-        level: Level::Any,
         role: CLUSTER_ADMIN,
         codec: Codec::Verbatim,
     },
     Setting {
         key: crate::image::PRUNE_LABEL,
         carrier: Carrier::ClusterLabel,
-        level: Level::Any,
         role: CLUSTER_ADMIN,
         codec: Codec::Verbatim,
     },
     Setting {
         key: crate::image::CHECK_LABEL,
         carrier: Carrier::ClusterLabel,
-        level: Level::Any,
         role: CLUSTER_ADMIN,
         codec: Codec::Verbatim,
     },
@@ -489,7 +437,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: "swarmd.cert-grace",
         carrier: Carrier::ClusterLabel,
-        level: Level::Any,
         role: CLUSTER_ADMIN,
         codec: Codec::Verbatim,
     },
@@ -497,7 +444,6 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: crate::user_port::LABEL,
         carrier: Carrier::ClusterLabel,
-        level: Level::Custom(level::USER_PORT),
         role: CLUSTER_ADMIN,
         codec: Codec::Verbatim,
     },
@@ -505,21 +451,18 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         key: crate::capacity::OVERCOMMIT_LABEL,
         carrier: Carrier::ClusterLabel,
-        level: Level::Custom(level::OVERCOMMIT),
         role: CLUSTER_ADMIN,
         codec: Codec::Verbatim,
     },
     Setting {
         key: crate::capacity::HIGHEST_OVERCOMMIT_LABEL,
         carrier: Carrier::ClusterLabel,
-        level: Level::Custom(level::OVERCOMMIT),
         role: CLUSTER_ADMIN,
         codec: Codec::Verbatim,
     },
     Setting {
         key: waiting_labels::PREFIX,
         carrier: Carrier::ClusterLabel,
-        level: Level::Custom(level::WAITING_LABELS),
         role: CLUSTER_ADMIN,
         codec: Codec::Verbatim,
     },
@@ -528,13 +471,7 @@ pub static SETTINGS: &[Setting] = &[
 /// Returns the row of a backup label. It has no parser, because the backup labels depend on each
 /// other and the crate `volume-operations` parses them together.
 const fn backup_label(key: &'static str, role: Access) -> Setting {
-    Setting {
-        key,
-        carrier: Carrier::VolumeLabel,
-        level: Level::Custom(level::BACKUPS),
-        role,
-        codec: Codec::Verbatim,
-    }
+    Setting { key, carrier: Carrier::VolumeLabel, role, codec: Codec::Verbatim }
 }
 
 impl Carrier {

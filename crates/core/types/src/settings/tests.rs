@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::row::Codec;
 use super::*;
 use crate::options::{Concurrency, MissedRuns, Rebalance, Rebalancing, Schedule};
-use crate::service::{EndpointSpec, PortConfig};
 use crate::{ClusterOptions, Labels, ServiceId, ServiceOptions, ServiceSpec, Strategy, Timestamp};
 
 fn labels(pairs: &[(&str, &str)]) -> Labels {
@@ -99,32 +98,29 @@ fn service(key: &str, value: &str) -> ServiceSpec {
 }
 
 #[test]
-fn released_service_labels_keep_their_format_level_and_role() {
-    for (key, value, admitted, stored, is_admin_only) in [
-        ("swarm.strategy", "spread", None, None, false),
-        ("swarm.priority", "1", None, None, true),
-        ("swarm.affinity", "a==b\nc==d", None, None, false),
-        ("swarm.depends-on", "a:started,b:healthy", None, None, false),
-        ("swarm.rebalance", "auto", None, None, false),
-        ("swarm.update.progress-deadline", "0ms", None, None, false),
-        ("swarm.route.a", "host=a.test,port=80", Some(3), None, false),
-        ("swarm.schedule.deadline", "5ms", Some(3), Some(3), false),
-        ("swarm.update.first-start-deadline", "0ms", Some(5), Some(5), false),
-        ("swarm.update.snapshot", "false", Some(5), Some(5), false),
-        ("swarm.update.snapshot-required", "true", Some(6), Some(6), false),
-        ("swarm.update.anonymous-volumes", "allow-loss", Some(5), Some(5), false),
-        ("swarm.update.anonymous-volumes", "checked", Some(5), Some(5), false),
-        ("swarm.update.canary", "1", Some(3), Some(3), false),
-        ("swarm.update.rollback-on-errors", "5%", Some(3), Some(3), false),
-        ("swarm.strategy.autoscale", "min=0,max=1", Some(3), Some(3), false),
+fn released_service_labels_keep_their_format_and_role() {
+    for (key, value, is_admin_only) in [
+        ("swarm.strategy", "spread", false),
+        ("swarm.priority", "1", true),
+        ("swarm.affinity", "a==b\nc==d", false),
+        ("swarm.depends-on", "a:started,b:healthy", false),
+        ("swarm.rebalance", "auto", false),
+        ("swarm.update.progress-deadline", "0ms", false),
+        ("swarm.route.a", "host=a.test,port=80", false),
+        ("swarm.schedule.deadline", "5ms", false),
+        ("swarm.update.first-start-deadline", "0ms", false),
+        ("swarm.update.snapshot", "false", false),
+        ("swarm.update.snapshot-required", "true", false),
+        ("swarm.update.anonymous-volumes", "allow-loss", false),
+        ("swarm.update.anonymous-volumes", "checked", false),
+        ("swarm.update.canary", "1", false),
+        ("swarm.update.rollback-on-errors", "5%", false),
+        ("swarm.strategy.autoscale", "min=0,max=1", false),
     ] {
         let (spec, mut written) = (service(key, value), Labels::new());
         spec.options.put(&mut written);
         assert_eq!(written, labels(&[(key, value)]));
-        assert_eq!(required_levels(&spec).map(|(level, _)| level).max(), admitted, "{key}");
-        assert_eq!(storage_level(&spec), stored, "{key}");
         assert_eq!(admin_only(&spec).is_some(), is_admin_only, "{key}");
-        assert_eq!(client_level(Carrier::ServiceLabel, key).is_some(), admitted != stored, "{key}");
     }
 }
 
@@ -133,21 +129,6 @@ fn zero_turns_a_setting_off() {
     for (key, value) in [("swarm.priority", "0"), ("swarm.schedule.deadline", "0ms")] {
         assert_eq!(service(key, value), ServiceSpec::default());
     }
-}
-
-#[test]
-fn run_options_and_port_scopes_require_their_levels() {
-    let port = |name: &str| PortConfig { name: name.to_owned(), ..PortConfig::default() };
-    let mut spec = ServiceSpec::default();
-    let mut levels = |key: &str, name: &str| {
-        spec.task.container_mut().unwrap().labels = labels(&[(key, "1")]);
-        spec.endpoint = Some(EndpointSpec { ports: vec![port(name)], ..EndpointSpec::default() });
-        assert_eq!(storage_level(&spec), None);
-        required_levels(&spec).map(|(level, _)| level).collect::<Vec<_>>()
-    };
-    assert_eq!(levels("swarmd.runner", "swarm.localhost2"), []);
-    assert_eq!(levels("swarmd.run.gpus", "swarm.localhost"), [3, 2]);
-    assert_eq!(levels("tier", "swarm.only:eth1"), [3]);
 }
 
 #[test]
@@ -168,7 +149,6 @@ fn rows_are_unique_and_consistent() {
     for setting in SETTINGS {
         let Setting { key, carrier, .. } = *setting;
         assert_eq!(carrier.settings().filter(|other| other.matches(key)).count(), 1, "{key}");
-        assert!(setting.level.number() <= crate::level::NEWEST, "{key}");
         let is_consistent = match setting.codec {
             Codec::Service(_) | Codec::Schedule(_) | Codec::Routes => {
                 carrier == Carrier::ServiceLabel
@@ -178,8 +158,6 @@ fn rows_are_unique_and_consistent() {
             Codec::Verbatim => carrier != Carrier::ServiceLabel,
         };
         assert!(is_consistent, "{key}: the codec does not fit the carrier");
-        let is_checked = carrier != Carrier::ClusterLabel || setting.level.requirement().is_none();
-        assert!(is_checked, "{key}: only the levels of service specs are checked automatically");
     }
 }
 
@@ -202,7 +180,7 @@ fn label_reference_matches_the_table() {
                 Access::ByValue => "depends on the value",
                 Access::Admin(_) => "admin",
             };
-            let end = format!("| {} | {role} |", setting.level.number());
+            let end = format!("| {role} |");
             let is_listed =
                 rows.iter().any(|(key, rest)| setting.matches(key) && rest.ends_with(&end));
             assert!(is_listed, "{heading}: {} needs a row that ends with {end}", setting.key);

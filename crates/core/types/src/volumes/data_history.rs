@@ -104,7 +104,7 @@ impl Undo {
     }
 }
 
-/// What a claim knows about the history of its data. Below feature level 7, it has only default
+/// What a claim knows about the history of its data. A stored claim may have only default
 /// values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DataHistory {
@@ -127,7 +127,8 @@ pub struct HistoryReport {
     pub position: Position,
     /// Of a backup: whether its number is in the record beside the volume.
     pub is_recorded: bool,
-    /// Of a dump: whether the volume held files. For any other backup, its size tells.
+    /// Of a dump: whether the volume held files. Of an empty backup: whether the volume has got
+    /// data since. For any other backup, its size tells.
     pub has_files: bool,
     /// Of a restore: whether later snapshots exist, so that the repository must learn of it. Of a
     /// listing: whether the [restored](Standing::Restored) snapshot was restored into this volume,

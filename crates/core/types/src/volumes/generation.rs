@@ -15,7 +15,7 @@ const ORIGIN_BYTES_MAX: usize = 64;
 /// The end of an origin whose data was restored from a backup.
 const RESTORED_SUFFIX: &str = ".restored";
 
-/// The generation of a claim. Below feature level 4, it has only default values.
+/// The generation of a claim. A stored claim may have only default values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Generation {
     /// Rises whenever another copy becomes the current one. It is 0 until the leader has compared a
@@ -38,8 +38,7 @@ pub struct CopyRecord {
     pub is_current: bool,
     /// The origin of the holder's data.
     pub origin: String,
-    /// The epoch in which this copy was confirmed after a recovery. It is 0 for any other copy, and
-    /// below [`RESUMED_COPIES`](crate::level::RESUMED_COPIES).
+    /// The epoch in which this copy was confirmed after a recovery. It is 0 for any other copy.
     pub resumed_in: u64,
 }
 
@@ -49,7 +48,7 @@ pub type CopyRecords = BTreeMap<(String, u64), CopyRecord>;
 /// The copy records that a node has reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReportedGenerations {
-    /// The epoch of the report, or 0 for a report below feature level 4.
+    /// The epoch of the report, or 0 if the node has reported none.
     pub epoch: u64,
     /// The records.
     pub records: CopyRecords,

@@ -117,7 +117,6 @@ pub struct Member {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberStage {
     /// It is a local volume whose tasks keep running, while the primary copies most of its data.
-    /// Nodes of 0.6.0 read this stage as `Joining`, in which they do nothing.
     Precopying,
     /// It is a local volume or a new one, whose tasks stop once the group is paired.
     Joining,
@@ -146,6 +145,10 @@ pub struct Order {
     pub secret: SecretBytes,
     /// Whether the node must delete its copy.
     pub is_obsolete: bool,
+    /// The highest [`CopyReport::sequence`] that the node has reported, or 0.
+    pub known_sequence: u64,
+    /// Whether the node must declare its copy unusable, so that the peer's overwrites it.
+    pub must_invalidate: bool,
 }
 
 impl GroupSpec {

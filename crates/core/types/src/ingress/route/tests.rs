@@ -68,8 +68,23 @@ fn accepted_values_round_trip() {
 }
 
 #[test]
-fn long_poll_is_read_back_and_needs_its_level() {
+fn long_poll_is_read_back() {
     let route: Route = "a.test/events:80,long-poll".parse().unwrap();
     assert!(route.to_string().parse::<Route>().unwrap().long_poll);
-    assert_eq!(route.level().unwrap().0, crate::level::LONG_POLLS);
+}
+
+#[test]
+fn durations_keep_their_stored_spellings() {
+    let in_jiff = |text: &str| text.parse::<jiff::SignedDuration>().ok().map(|d| d.unsigned_abs());
+
+    for (hours, minutes, secs) in (0..2000).map(|n| (n % 7, n % 101, n * 37)) {
+        let text = format!("{hours}h{minutes}m{secs}s");
+        assert_eq!(seconds(&text), in_jiff(&text), "{text}");
+    }
+    for (text, total) in [("30s1m", 90), ("1s1s", 2), ("1m+5s", 65)] {
+        assert_eq!((seconds(text), in_jiff(text)), (Some(Duration::from_secs(total)), None));
+    }
+    for text in ["1.5h", "1 hour", "500ms", "1m 30s", "-5s"] {
+        assert!(seconds(text).is_none() && in_jiff(text).is_some(), "{text}");
+    }
 }

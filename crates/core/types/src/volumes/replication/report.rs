@@ -14,8 +14,9 @@ pub struct NodeReport {
     pub unsupported: String,
     /// The approximate free space for new copies, in bytes.
     pub free_bytes: u64,
-    /// The part of that space which leaves a fifth of the disk free. A node of 0.6.0 reports none,
-    /// and can neither measure a group nor copy a volume while its tasks run.
+    /// The part of that space which leaves a fifth of the disk free.
+    ///
+    /// Stored by 0.6.0 without it. The node's next report adds it.
     pub room_bytes: Option<u64>,
     /// The groups of which the node has stored a spec.
     pub copies: BTreeMap<ReplicationGroupId, CopyReport>,
@@ -44,6 +45,11 @@ pub struct CopyReport {
     pub error: String,
     /// How much space the data takes. Only a primary knows that.
     pub usage: Usage,
+    /// The copy's sequence number, which rises with every term, and every few seconds while the
+    /// copy is written to. The cluster keeps the highest. It is 0 if the node has none.
+    pub sequence: u64,
+    /// Whether the node has returned with an older disk, on which the number was lower.
+    pub is_restored: bool,
 }
 
 /// The space that the data of a group takes, in bytes.
