@@ -15,7 +15,6 @@ use types::assignment::Order;
 use types::task::{ResourceKind, Task};
 use types::{NodeId, TaskId, TaskState, Timestamp};
 
-use crate::compat;
 use crate::first_start::{mark_co_writers, mark_first_start};
 use crate::input::{AssignmentChange, AssignmentKind, Assignments, Item, ItemId, StreamId};
 use crate::limits::ASSIGNMENTS_TASKS_MAX;
@@ -267,7 +266,7 @@ fn prepare_for_agent(
     let mut sent = repairable.mark(view, task);
     update_stop_grace_period(view, task, &mut sent);
     mark_required_volumes(view, task, &mut sent);
-    compat::restore_binds(view, task, &mut sent);
+    crate::stock_engines::restore_binds(view, task, &mut sent);
     members::add_identity(view, &mut sent);
     crate::image_fallback::mark_image_fallback(view, &mut sent);
     crate::failover::mark_failover(view, &mut sent);

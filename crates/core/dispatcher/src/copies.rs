@@ -1,8 +1,7 @@
 //! Puts the tasks of previews and drills last when a node is short of memory or processors, and
 //! limits their processes.
 //!
-//! Only the assignment changes, and only in settings that every agent of a copy knows. So the rule
-//! replaces no task, holds for nodes of 0.6.0, and no file of a branch can undo it.
+//! Only the assignment changes. So the rule replaces no task, and no file of a branch can undo it.
 
 use std::sync::Arc;
 

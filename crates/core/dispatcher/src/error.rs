@@ -65,6 +65,9 @@ pub enum CallError {
          or remove all deployers and the services of their stacks"
     )]
     NotIsolated,
+    /// The node's `swarmd` is too old. The text says what to do.
+    #[error("{0}")]
+    NeedsUpgrade(String),
     /// The node registers too often.
     #[error("node {0} registered too often within 8 s, try again later")]
     TooManyRegistrations(NodeId),
@@ -93,6 +96,8 @@ impl CallError {
             | Self::NotWritten
             | Self::NotIsolated
             | Self::CannotRun => Code::Unavailable,
+            // Every agent retries after this code, and keeps its tasks and its identity.
+            Self::NeedsUpgrade(_) => Code::Unavailable,
         }
     }
 }

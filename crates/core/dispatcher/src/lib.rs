@@ -10,7 +10,6 @@
 
 mod assignments;
 mod batch;
-mod compat;
 mod copies;
 mod dispatcher;
 mod error;
@@ -23,8 +22,10 @@ pub mod limits;
 mod listening;
 mod node;
 mod outages;
+mod previous;
 mod repairs;
 mod session_id;
+mod stock_engines;
 
 #[cfg(test)]
 mod tests;

@@ -66,6 +66,6 @@ pub const HEARTBEATS_AS_PROOF: u64 = 2;
 pub const CLAIMS_MAX: usize = 256;
 
 /// How long the leader waits for workers after a restore or a forced new cluster. Workers are slow
-/// to find it: most managers that they know are gone, and stock agents and swarmd 0.2.0 try only
-/// one random manager about every 13 s.
+/// to find it: most managers that they know are gone, and stock agents try only one random
+/// manager about every 13 s.
 pub const RECOVERY_GRACE: Duration = Duration::from_secs(120);

@@ -1,18 +1,10 @@
 //! Records a node's outages in the same write that changes its state, so that they cost no entry
 //! of their own and outlive a leader. See [`types::impairment`].
 
-use cluster_state::State;
-use types::level::NODE_OUTAGES;
 use types::{Node, NodeState, Timestamp};
 
 /// Updates the outages in `new`, which is about to replace the record `old`.
-pub(crate) fn record(view: &State, old: &Node, new: &mut Node, now: Timestamp) {
-    if view.feature_level() >= NODE_OUTAGES {
-        follow_state(old, new, now);
-    }
-}
-
-fn follow_state(old: &Node, new: &mut Node, now: Timestamp) {
+pub(crate) fn record(old: &Node, new: &mut Node, now: Timestamp) {
     let was_down = old.status.state == NodeState::Down;
     let is_down = new.status.state == NodeState::Down;
 
@@ -48,7 +40,7 @@ mod tests {
         for (second, state) in (1..).zip(states) {
             let old = node.clone();
             node.status.state = *state;
-            follow_state(&old, &mut node, Timestamp::from_secs(second));
+            record(&old, &mut node, Timestamp::from_secs(second));
         }
         node
     }
@@ -64,7 +56,7 @@ mod tests {
 
         let (mut new, now) = (old.clone(), Timestamp::from_secs(307));
         assert!(is_recovery_due(&old, now));
-        follow_state(&old, &mut new, now);
+        record(&old, &mut new, now);
         assert!(!new.is_impaired() && !is_recovery_due(&new, now));
     }
 
@@ -80,7 +72,7 @@ mod tests {
 
         let mut new = old.clone();
         new.status.state = Down;
-        follow_state(&old, &mut new, Timestamp::from_secs(1));
+        record(&old, &mut new, Timestamp::from_secs(1));
         assert!(new.outages.began_at.is_empty());
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use types::assignment::Order;
-use types::level::REPAIRS;
 use types::members::is_member;
 use types::{ServiceId, ServiceSpec, Task};
 
@@ -50,7 +49,7 @@ fn is_repairable(view: &State, task: &Task) -> bool {
     let description = node.and_then(|node| node.description.as_ref());
     let runs_checks = description.is_some_and(|facts| !facts.runs_host_processes());
 
-    is_replica && runs_checks && view.feature_level() >= REPAIRS
+    is_replica && runs_checks
 }
 
 #[cfg(test)]
@@ -58,20 +57,15 @@ mod tests {
     use cluster_state::{Action, Object, Transaction};
     use types::assignment::AssignmentOptions;
     use types::node::NodeDescription;
-    use types::{
-        Cluster, ClusterId, ClusterSpec, Node, NodeId, NodeSpec, Runtime, ServiceMode, TaskId,
-        Timestamp,
-    };
+    use types::{Node, NodeId, NodeSpec, Runtime, ServiceMode, TaskId, Timestamp};
 
     use super::*;
 
-    fn state_at(feature_level: u32) -> State {
-        let cluster =
-            Cluster { feature_level, ..Cluster::new(ClusterId::MIN, ClusterSpec::default()) };
+    fn state() -> State {
         let mut node = Node::new(NodeId::MIN, NodeSpec::default());
         node.description = Some(NodeDescription::default().into());
 
-        let actions = [Object::from(cluster), Object::from(node)].map(Action::Create).into();
+        let actions = vec![Action::Create(Object::from(node))];
         let at = Timestamp::from_secs(1);
         let mut view = State::default();
         view.apply(&Transaction { digest: None, version: 1, at, actions }).unwrap();
@@ -87,21 +81,20 @@ mod tests {
         Arc::new(task)
     }
 
-    fn is_kept(feature_level: u32, mode: ServiceMode) -> bool {
-        let sent = RepairableSpecs::default().mark(&state_at(feature_level), &task(mode));
+    fn is_kept(mode: ServiceMode) -> bool {
+        let sent = RepairableSpecs::default().mark(&state(), &task(mode));
         AssignmentOptions::of(&sent).keeps_unhealthy
     }
 
     #[test]
-    fn unhealthy_tasks_are_kept_only_if_every_leader_replaces_them() {
-        assert!(is_kept(REPAIRS, ServiceMode::Global));
-        assert!(!is_kept(REPAIRS - 1, ServiceMode::Global));
-        assert!(!is_kept(REPAIRS, ServiceMode::GlobalJob));
+    fn unhealthy_tasks_are_kept_unless_they_are_jobs() {
+        assert!(is_kept(ServiceMode::Global));
+        assert!(!is_kept(ServiceMode::GlobalJob));
     }
 
     #[test]
     fn only_tasks_with_the_same_spec_share_its_copy() {
-        let (view, mut specs) = (state_at(REPAIRS), RepairableSpecs::default());
+        let (view, mut specs) = (state(), RepairableSpecs::default());
         let replica = task(ServiceMode::Replicated { replicas: 2 });
 
         let first = specs.mark(&view, &replica);

@@ -5,7 +5,6 @@ use types::{NodeId, NodeState, Task, TaskId, TaskReason, TaskState, TaskStatus};
 
 use super::{Context, Dispatcher};
 use crate::batch::{Contents, InFlight};
-use crate::compat;
 use crate::error::CallError;
 use crate::input::{Answer, BatchId, BatchOutcome, CallId, Effect};
 
@@ -81,7 +80,7 @@ impl Dispatcher {
                 continue;
             }
             let mut updated = desired.applied_to(node);
-            crate::outages::record(cx.view, node, &mut updated, cx.now);
+            crate::outages::record(node, &mut updated, cx.now);
 
             entry.in_flight = Some(self.batcher.next_id());
             planned.push(*id);
@@ -97,7 +96,7 @@ impl Dispatcher {
             };
 
             let mut status = Box::new(status.clone().with_reason_of(&task.status));
-            status.stated_reason = compat::recorded_reason(task, &status);
+            status.stated_reason = crate::stock_engines::recorded_reason(task, &status);
             status.state = status.stated_reason.map_or(status.state, TaskReason::state);
             // The node does not know why the task was stopped. A success still counts.
             if task.status.is_lost_with_node() && !status.has_finished() {

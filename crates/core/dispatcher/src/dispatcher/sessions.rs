@@ -23,6 +23,7 @@ use crate::limits::{
     self, ASSIGNMENTS_INTERVAL, HEARTBEAT_JITTER_DIVISOR, PROBLEM_BYTES_MAX, STOCK_AGENT_RECONNECT,
 };
 use crate::node::{Entry, Presence, Session, SessionStream};
+use crate::previous;
 use crate::session_id::SessionId;
 
 impl Dispatcher {
@@ -44,6 +45,10 @@ impl Dispatcher {
             return self.reconcile_node(node, cx);
         }
 
+        if let Some(request) = open.description.as_deref().and_then(previous::upgrade_request) {
+            let error = CallError::NeedsUpgrade(request.clone());
+            return self.mark_unusable(&open, request, error, cx);
+        }
         if let Some(problem) = executor_problem(&open) {
             return self.mark_unusable(&open, problem, CallError::CannotRun, cx);
         }

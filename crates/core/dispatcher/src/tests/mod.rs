@@ -6,6 +6,7 @@ mod labels;
 mod rig;
 mod sessions;
 mod stalls;
+mod upgrades;
 
 use cluster_state::{Action, Object};
 use types::node::NodeDescription;

@@ -1,12 +1,12 @@
-//! Fallbacks for the agents of older releases, and for stock engines.
+//! Adapts assignments and reports for stock Docker engines, whose agents lack our extensions.
 
 use std::sync::Arc;
 
 use cluster_state::State;
 use types::{Capability, Task, TaskReason, TaskState, TaskStatus};
 
-/// Turns host paths back into bind mounts for a stock engine or an earlier release, which could
-/// neither create the path of such a volume nor mount a file.
+/// Turns host paths back into bind mounts for a node that does not treat them as volumes. A stock
+/// engine could neither create the path of such a volume nor mount a file.
 pub(crate) fn restore_binds(view: &State, task: &Task, sent: &mut Arc<Task>) {
     let has_host_paths = volume_claims::named_volumes(&task.service_spec)
         .any(|mount| mount.original_bind().is_some());
@@ -28,7 +28,7 @@ pub(crate) fn restore_binds(view: &State, task: &Task, sent: &mut Arc<Task>) {
 
 /// Returns the end reason to store for a report.
 ///
-/// Stock engines and older agents send no reason, and after a reboot they report only an exit code.
+/// Stock engines send no reason, and after a reboot they report only an exit code.
 /// If the task was asked to stop in the meantime, that counts as a shutdown: a failure would use up
 /// a restart attempt, and a success would stop the replacement.
 pub(crate) fn recorded_reason(task: &Task, reported: &TaskStatus) -> Option<TaskReason> {
