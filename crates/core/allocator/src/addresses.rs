@@ -18,7 +18,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::level::ADDRESS_HANDOVER;
 use types::network::IpamConfig;
 use types::subnet::number;
 use types::{
@@ -122,11 +121,7 @@ impl User {
         let is_stopping = task.desired_state >= TaskState::Shutdown;
         let is_unreachable = is_node_lost(view, task) || view.is_left_on_stuck_engine(task);
         let is_absent = (is_stopping || task.status.is_unconfirmed()) && is_unreachable;
-        Self {
-            hands_over: (is_stopping || is_absent) && view.feature_level() >= ADDRESS_HANDOVER,
-            is_node_lost: is_absent,
-            ..Self::new(task)
-        }
+        Self { hands_over: is_stopping || is_absent, is_node_lost: is_absent, ..Self::new(task) }
     }
 
     /// Whether `next` may inherit the address. A successor may if it waits for this task to end, or

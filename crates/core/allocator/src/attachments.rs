@@ -5,7 +5,6 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use cluster_state::State;
-use types::level::STATIC_ADDRESSES;
 use types::network::{NODE_NETWORKS, NetworkAttachment, NetworkAttachmentConfig};
 use types::service::{ResolutionMode, VirtualIp};
 use types::{
@@ -78,8 +77,7 @@ impl AddressPools {
             .attached_network(&wanted.target)
             .ok_or_else(|| AddressError::Removed { network: wanted.target.clone() })?;
         let is_required = wanted.requires_address(network);
-        let may_choose = view.feature_level() >= STATIC_ADDRESSES
-            && static_address::obstacle(&task.service_spec).is_none();
+        let may_choose = static_address::obstacle(&task.service_spec).is_none();
         let chosen = if is_required || may_choose { wanted.static_ipv4(network) } else { None };
 
         // Only the node knows the subnet. Validation has made a static address unique.

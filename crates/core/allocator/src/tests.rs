@@ -32,7 +32,6 @@ impl Harness {
     }
 
     fn apply(&mut self, actions: Vec<Action>) {
-        // A draft adapts the planned actions to the feature level.
         let mut draft = Draft::new(&self.state, Timestamp::from_secs(1));
         draft.add(Step::together(actions)).unwrap();
         let (tx, ..) = draft.finish();

@@ -225,7 +225,7 @@ fn nearest_key<K: ExpressionKey>(key: &str) -> String {
     // The last part of a key alone, such as `hostname`, is as good as the key.
     let distance = |known: &str| match known.rsplit('.').next() {
         Some(last) if last == lower => 0,
-        _ => edit_distance(&lower, known),
+        _ => strsim::levenshtein(&lower, known),
     };
     let fixed = K::FIXED.iter().map(|(known, _)| (distance(known), (*known).to_owned()));
 
@@ -236,7 +236,7 @@ fn nearest_key<K: ExpressionKey>(key: &str) -> String {
     };
     let labels = K::LABELS
         .iter()
-        .map(|(prefix, _)| (edit_distance(head, prefix), format!("{prefix}{name}")));
+        .map(|(prefix, _)| (strsim::levenshtein(head, prefix), format!("{prefix}{name}")));
 
     let nearest = fixed.chain(labels).min_by_key(|(distance, _)| *distance);
     nearest.map(|(_, known)| known).unwrap_or_default()
@@ -290,21 +290,6 @@ fn check_value(value: &str) -> Result<(), Problem> {
 /// Strips the slashes from a regular expression.
 fn regex_of(value: &str) -> Option<&str> {
     value.strip_prefix('/')?.strip_suffix('/')
-}
-
-/// Levenshtein distance in bytes; both are ASCII here.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.bytes().enumerate() {
-            let substitute = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = substitute.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 // === impl Pattern ===

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use cluster_state::State;
 use types::ingress::Ingress;
-use types::{Availability, Capability, Node, NodeRole, NodeState};
+use types::{Availability, Node, NodeRole, NodeState};
 
 /// The node label with the node's public addresses, separated by commas.
 pub const PUBLIC_ADDRESS_LABEL: &str = "swarm.public-address";
@@ -53,12 +53,9 @@ pub fn is_entry(ingress: &Ingress, node: &Node) -> bool {
 /// behind NAT that has no public address, and has never had a visitor. By default, such a node is
 /// an entry node like all others.
 pub fn is_hidden_from_visitors(node: &Node) -> bool {
-    // An older node would not tell of its visitors.
-    let is_unvisited = node.has(Capability::TunneledHop) && !node.conditions().has_visitors();
-
     node.role == NodeRole::Worker
         && node.is_behind_nat()
-        && is_unvisited
+        && !node.conditions().has_visitors()
         && !node.spec.annotations.labels.contains_key(PUBLIC_ADDRESS_LABEL)
 }
 

@@ -21,7 +21,6 @@ use ingress_entry::eligibility::is_entry;
 use ingress_entry::records;
 use ingress_routes::certificate::is_private;
 use types::ingress::{Attempts, HostCertificate, Ingress, IssuedCertificate};
-use types::level::DNS_ZONES;
 use types::route::Challenge;
 use types::{Annotations, CertificateId, Entropy, Meta, SecretBytes, Timestamp};
 
@@ -265,7 +264,6 @@ impl Planner<'_> {
 
         // Until the renewal is due, the CA may advise a different time for it.
         if is_acme
-            && state.feature_level() >= DNS_ZONES
             && let Some(issued) = issued
             && now.max(issued.advice.next_check) < renewal
         {

@@ -71,8 +71,8 @@ fn workload_using(state: &State, secret: &Secret) -> Option<String> {
 
 /// Reads an API token. The error never quotes the content.
 pub fn token(content: &[u8]) -> std::result::Result<String, String> {
-    let text = std::str::from_utf8(content).unwrap_or_default();
-    let token = text.trim_start_matches('\u{feff}').trim();
+    let text = text::decode(content).unwrap_or_default();
+    let token = text.trim();
     let is_word = token.bytes().all(|byte| byte.is_ascii_graphic());
     if is_word && (1..=TOKEN_BYTES_MAX).contains(&token.len()) {
         Ok(token.to_owned())

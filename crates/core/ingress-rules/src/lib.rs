@@ -7,7 +7,6 @@
 pub mod auth_service;
 pub mod certificate_secrets;
 pub mod certificates;
-mod compat;
 pub mod console;
 pub mod credentials;
 pub mod delivery;

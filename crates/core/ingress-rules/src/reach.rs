@@ -42,8 +42,8 @@ pub fn peer(ingress: &Ingress, node: &Node, proxy: &Proxy) -> Option<Peer> {
     let listen_ip = proxy.address.ip();
     let mut candidates = if listen_ip.is_loopback() { Vec::new() } else { node.candidate_ips() };
 
-    // Proxies before 0.7.0 try only the first address. A loopback address would lead them to
-    // themselves, so it remains only for a cluster that lives on one machine.
+    // A loopback address would lead the other proxies to themselves, so it remains only for a
+    // cluster that lives on one machine.
     let seen = node.status.ip();
     let first = if listen_ip.is_unspecified() {
         let remote = seen.filter(|ip| !ip.to_canonical().is_loopback());
@@ -162,13 +162,11 @@ impl Unreached<'_> {
 
         let is_behind_other_router =
             |entry: &&Node| entry.is_behind_nat() && entry.status.ip() != self.node.status.ip();
-        if self.node.data_path.tunnel.is_none() {
+        if tunnel_address(self.node).is_none() {
             format!(
                 "{name} is behind NAT, so let the ingress use WireGuard with \
                  `swarmctl cluster update --encrypt-traffic`, or forward {port}/tcp to it"
             )
-        } else if tunnel_address(self.node).is_none() {
-            format!("{name} is behind NAT, so upgrade it: since 0.7.0 the ingress uses WireGuard")
         } else if self.entries.iter().all(is_behind_other_router) {
             format!(
                 "they are behind different NAT routers, so forward the WireGuard port to {name}, \

@@ -18,9 +18,9 @@ use types::{Config, ConfigId, Secret, SecretId, Service, ServiceSpec};
 const PAGE_BYTES_MAX: usize = 64 * 1024;
 
 /// The error page of a route.
-pub(super) struct Page<'a> {
+pub(super) struct Page {
     pub(super) config: ConfigId,
-    pub(super) html: &'a str,
+    pub(super) html: String,
 }
 
 fn is_path(reference: &str) -> bool {
@@ -90,11 +90,11 @@ fn describe_missing(kind: &str, reference: &str) -> String {
 }
 
 /// Returns the error page of a route, if it names one.
-pub(super) fn page<'a>(
-    state: &'a State,
+pub(super) fn page(
+    state: &State,
     spec: &ServiceSpec,
     route: &Route,
-) -> Result<Option<Page<'a>>, String> {
+) -> Result<Option<Page>, String> {
     let Some(reference) = value_of(&route.middlewares, ERROR_PAGE) else {
         return Ok(None);
     };
@@ -106,7 +106,7 @@ pub(super) fn page<'a>(
     if content.len() > PAGE_BYTES_MAX {
         return Err(format!("{ERROR_PAGE}: config {name:?} is larger than 64 KiB"));
     }
-    let html = std::str::from_utf8(content)
+    let html = text::decode(content)
         .map_err(|_| format!("{ERROR_PAGE}: config {name:?} is not text in UTF-8"))?;
     Ok(Some(Page { config: config.id, html }))
 }

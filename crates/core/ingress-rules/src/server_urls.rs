@@ -1,7 +1,6 @@
 //! Keeps routes to a URL away from the cluster's own ports.
 
 use cluster_state::State;
-use control_base::crud;
 use ingress_entry::eligibility::public_addresses;
 use ingress_routes::server_url::{ClusterPorts, Url, is_link_local};
 use types::defaults::LISTEN_PORT;
@@ -43,7 +42,6 @@ pub fn check(state: &State, route: &Route) -> Result<()> {
     let Some(url) = route.url().and_then(Url::parse) else {
         return Ok(());
     };
-    crud::require_level(state, types::level::SITES, "a route to a URL")?;
 
     let defect = match url.address() {
         Some(address) if is_link_local(address) => "a link-local address",

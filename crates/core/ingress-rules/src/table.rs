@@ -169,7 +169,7 @@ fn is_stopped(state: &State, service: &Service) -> bool {
     !state.releases().iter().any(|release| release.is_active() && Some(release.stack()) == stack)
 }
 
-fn error_page<'a>(state: &'a State, served: &Served<'_>) -> Option<route_files::Page<'a>> {
+fn error_page(state: &State, served: &Served<'_>) -> Option<route_files::Page> {
     route_files::page(state, &served.middleware_owner.spec, &served.route).ok()?
 }
 
@@ -306,7 +306,7 @@ fn entry(state: &State, ingress: &Ingress, all_served: &[Served<'_>]) -> Entry {
     routes.extend(console_route(state));
 
     let certificates = hosts(state).into_iter().filter_map(|(host, secret)| {
-        let pem = String::from_utf8_lossy(certificate(state, host, secret)?.expose());
+        let pem = text::decode_lossy(certificate(state, host, secret)?.expose());
         Some((host.to_owned(), KeyedChain(pem.into_owned())))
     });
 
@@ -323,7 +323,7 @@ fn entry(state: &State, ingress: &Ingress, all_served: &[Served<'_>]) -> Entry {
         certificates: certificates.collect(),
         has_access_log: ingress.settings.has_access_log,
         has_proxy_protocol: ingress.settings.has_proxy_protocol,
-        error_pages: pages.map(|page| (page.config.to_string(), page.html.to_owned())).collect(),
+        error_pages: pages.map(|page| (page.config.to_string(), page.html)).collect(),
         cluster_ports: if has_urls {
             server_urls::cluster_ports(state)
         } else {
@@ -369,7 +369,7 @@ pub fn of_node(state: &State, id: NodeId) -> Option<Table> {
     for served in &all_served {
         let Served { service, route, .. } = served;
         if route.has_tasks() {
-            // Proxies of release 0.3.0 ask for the route's port in any case.
+            // Both are open, because an entry proxy may get a changed table before this node.
             let former = |task: &Task| former_upstream(service, route, task);
             let ports = |task: &Task| [Some(route.port), former(task).map(|old| old.port)];
             add_local_tasks(&mut table, state, id, service, ports);

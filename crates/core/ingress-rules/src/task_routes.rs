@@ -2,8 +2,7 @@
 //!
 //! Changing a route replaces no task, so the spec that a task was created from may lack a login
 //! that was added later. The service's previous spec has that login only until the next update.
-//! Each update therefore calls [`remember`], which stores the routes with the service. Below
-//! its feature level, [`write_into_tasks`] stores them with the tasks.
+//! Each update therefore calls [`remember`], which stores the routes with the service.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +10,10 @@ use cluster_state::State;
 use orchestrator::replaces_tasks;
 use types::ingress::guards::{ResolvedRoute, TaskRoutes};
 use types::route::Route;
-use types::{Service, ServiceSpec, Task, TaskState, level};
+use types::{Service, ServiceSpec, Task, TaskState};
 
 use super::auth_service::{Resolver, Scope};
 use super::protection::is_refusal;
-pub use crate::compat::write_into_tasks;
 
 /// Returns one task for each spec version that may still serve requests. A task that has ended
 /// counts until it is replaced, because its replacement may have the same version.
@@ -99,7 +97,7 @@ pub fn remember(state: &State, service: &mut Service) {
     let has_routes = !old.spec.options.routes.is_empty()
         || !service.spec.options.routes.is_empty()
         || !old.guards.task_routes.is_empty();
-    if !has_routes || state.feature_level() < level::LOGINS {
+    if !has_routes {
         return;
     }
 

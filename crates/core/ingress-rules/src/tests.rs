@@ -3,7 +3,6 @@
 mod certificates;
 mod console;
 mod credentials;
-mod earlier_levels;
 mod login_reports;
 mod logins;
 mod own_certificates;

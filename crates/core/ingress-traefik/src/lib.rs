@@ -3,7 +3,6 @@
 //! A router is translated whole or refused. A refused router becomes a route that denies its
 //! requests, so that they do not reach the tasks through another router.
 
-mod compat;
 pub mod dynamic_files;
 mod entry_points;
 mod labels;

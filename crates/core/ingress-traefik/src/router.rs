@@ -363,8 +363,8 @@ impl<'a> Translator<'a> {
         let is_presumed = matches!(listener.reach(Evidence::Presumed)?, Reach::Public(_))
             && !self.has_private_router();
 
-        // Release 0.4.0 asked for no evidence, and its sites must survive an upgrade. A router
-        // that reaches no task stays as it was too, because its denial could cover other routers.
+        // Stored by 0.4.0, which asked for no evidence: such sites must stay up. A router that
+        // reaches no task stays as it was too, because its denial could cover other routers.
         match listener.reach(Evidence::Waived)? {
             Reach::Redirected => Ok(None),
             Reach::Public(scheme) if !self.reaches_tasks(model, options, scheme) => {

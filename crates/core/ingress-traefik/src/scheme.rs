@@ -25,7 +25,7 @@ pub(crate) enum Evidence {
     Required,
     /// The same, but a placeholder counts as publishing the ports of its entry points.
     Presumed,
-    /// None, as in release 0.4.0. This only keeps routes that are served already.
+    /// None. This only keeps routes that are served already.
     Waived,
 }
 
@@ -51,7 +51,7 @@ impl Evidence {
         match self {
             Self::Required => false,
             Self::Presumed => proxy.origin == Origin::Placeholder,
-            Self::Waived => crate::compat::keeps_served_routes(proxy),
+            Self::Waived => matches!(proxy.origin, Origin::User | Origin::Placeholder),
         }
     }
 }
@@ -152,8 +152,8 @@ impl Listener<'_> {
             String::new()
         } else if self.proxies.iter().any(|proxy| proxy.origin == Origin::Placeholder) {
             format!(
-                "; deploy the Traefik service with its ports and a swarmctl newer than 0.4.0, or \
-                 have an admin name the public ones in its label {PUBLIC_LABEL}"
+                "; deploy the Traefik service with its ports and with swarmctl, or have an admin \
+                 name the public ones in its label {PUBLIC_LABEL}"
             )
         } else {
             format!(

@@ -60,7 +60,7 @@ pub(crate) enum Origin {
     UserJustNow,
     Summary,
     /// A service without replicas, ports or a declaration, which does not show what the real
-    /// Traefik published. `swarmctl` 0.4.0 writes these, and so do the users of other tools.
+    /// Traefik published. Some are stored, and the users of other tools write them.
     Placeholder,
 }
 
@@ -283,7 +283,13 @@ impl Settings {
             return self.to_traefik_flags();
         }
 
-        let summary = crate::compat::without_private_ports(self);
+        // The port 0 marks a private entry point. Another spelling would change stored specs.
+        let mut summary = self.clone();
+        for entry_point in summary.entry_points.values_mut() {
+            if !entry_point.is_public {
+                entry_point.port = 0;
+            }
+        }
 
         let ports: Vec<_> = self.public_ports.iter().map(u16::to_string).collect();
         let mut arguments = summary.to_traefik_flags();

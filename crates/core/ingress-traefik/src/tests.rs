@@ -199,7 +199,7 @@ fn a_declaration_opens_only_the_entry_points_that_it_names() {
 }
 
 #[test]
-fn the_redirect_of_a_traefik_from_0_4_0_does_not_become_a_denial_for_all_hosts() {
+fn the_redirect_of_a_placeholder_does_not_become_a_denial_for_all_hosts() {
     let flags = ["--providers.docker.exposedbydefault=true", "--entrypoints.web.address=:80"];
     let mut proxy = service(
         "r.all.rule=HostRegexp(`.+`)\nr.all.middlewares=tls\nm.tls.redirectscheme.scheme=https",

@@ -13,7 +13,6 @@ use types::members::{SetId, member_name};
 use types::node::Platform;
 use types::{Task, image_volume};
 
-use crate::compat;
 use crate::set::{Member, Set};
 
 /// Gives the assignment of a member its host name, variables and labels.
@@ -34,7 +33,6 @@ pub fn add_identity(view: &State, assignment: &mut Arc<Task>) {
 
     Order::Member(&name).add_to(assignment);
     let spec = Arc::make_mut(&mut Arc::make_mut(assignment).service_spec);
-    compat::remove_set_settings(spec);
     let Some(container) = spec.task.container_mut() else {
         return;
     };

@@ -10,7 +10,6 @@
 //!
 //! Nothing records whose turn it is, so a new leader needs no recovery. See `design/members.md`.
 
-mod compat;
 mod health;
 mod identity;
 mod overrides;

@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use cluster_state::State;
-use types::level::{ABSENT_TASKS, KEPT_TASKS};
 use types::task::{LOST_WITH_NODE, RestartCondition};
 use types::{Availability, Task, TaskState, Timestamp};
 
@@ -58,18 +57,17 @@ impl ServiceView<'_> {
             return None;
         }
 
-        let level = self.view.feature_level();
         let may_return = self
             .node_of(task)
             .is_some_and(|node| node.effective_availability() != Availability::Drain);
-        if !may_return || level < KEPT_TASKS {
+        if !may_return {
             return Some(Absence::Lost);
         }
 
         if !self.mode.is_global() && (self.is_pinned(task) || !self.has_available_node()) {
             return Some(Absence::Bound);
         }
-        if level < ABSENT_TASKS || !task.is_active() {
+        if !task.is_active() {
             return Some(Absence::Lost);
         }
         Some(self.absence_of_unpinned(task))

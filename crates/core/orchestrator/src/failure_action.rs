@@ -115,7 +115,6 @@ pub(crate) fn roll_back_or_pause(
         state: UpdateState::RollbackStarted,
         started_at: service_view.next_update().started_at(),
         stated_origin: Some(UpdateOrigin::Failure),
-        // At feature level 1, only this message records the origin.
         message: update_rolled_back(reason),
         ..service.update_status.clone().unwrap_or_default()
     };

@@ -132,7 +132,7 @@ fn has_moved(view: &State, task: &Task) -> bool {
     let slot = records(view, service, SlotKey::of(task));
     let others = slot.into_iter().filter(|other| other.id != task.id);
     let previous = others.max_by_key(|other| other.meta.created_at);
-    previous.is_some_and(|previous| view.eviction(previous).is_some())
+    previous.is_some_and(|previous| previous.eviction.is_some())
 }
 
 /// Whether a replacement need not wait for this task to end. A stuck engine cannot confirm the end,

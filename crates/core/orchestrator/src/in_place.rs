@@ -22,10 +22,10 @@ pub(crate) fn keeps_node(old: &ServiceSpec, new: &ServiceSpec) -> bool {
 }
 
 /// Whether an update from spec `old` to spec `new` pulls the new image before it stops the old
-/// task. `level` is the cluster's feature level.
-pub(crate) fn pulls_first(level: u32, old: &ServiceSpec, new: &ServiceSpec) -> bool {
+/// task.
+pub(crate) fn pulls_first(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     fn image(spec: &ServiceSpec) -> Option<&str> {
         spec.task.container().map(|container| &*container.image)
     }
-    level >= types::level::STANDBY_TASKS && !new.mode.is_job() && image(old) != image(new)
+    !new.mode.is_job() && image(old) != image(new)
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use types::level::ABSENT_TASKS;
 use types::{Availability, NodeState, ServiceMode, SlotKey, TaskState};
 
 use crate::budget::ACTIONS_PER_PLAN_MAX;
@@ -54,13 +53,10 @@ fn intent_by_mode(service_view: &ServiceView<'_>, key: SlotKey) -> SlotIntent {
             SlotIntent::Keep
         }
         (ServiceMode::Global | ServiceMode::GlobalJob, SlotKey::Node(node)) => {
-            let may_wait = service_view.view.feature_level() >= ABSENT_TASKS;
             match service_view.view.nodes().get(node) {
                 None => SlotIntent::Remove,
                 Some(node) if node_fit::keeps_task(node, &spec.task) => SlotIntent::Keep,
-                Some(node) if may_wait && node_fit::wants_task(node, &spec.task) => {
-                    SlotIntent::Await
-                }
+                Some(node) if node_fit::wants_task(node, &spec.task) => SlotIntent::Await,
                 Some(_) => SlotIntent::Stop,
             }
         }

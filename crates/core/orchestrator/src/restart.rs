@@ -20,7 +20,6 @@ use crate::impaired_nodes::is_left_behind;
 use crate::policies::retention;
 use crate::service_view::ServiceView;
 use crate::slot::{Slot, ended_by_itself, reached_at};
-use crate::standby;
 
 /// Failures in a row after which the delay starts to double.
 const CRASH_LOOP_MIN: usize = 3;
@@ -252,7 +251,7 @@ pub(crate) fn start_at(
     // A standby is created long before its predecessor is asked to stop, so its wait counts from
     // the predecessor's last change instead.
     let wait_start = |old: &Task| {
-        if standby::may_follow(service_view, old, candidate.spec) {
+        if crate::in_place::pulls_first(&old.service_spec, candidate.spec) {
             candidate.created_at.max(old.meta.updated_at)
         } else {
             candidate.created_at

@@ -93,7 +93,7 @@ impl<'a> Slot<'a> {
     pub(crate) fn displaced(&self, service_view: &ServiceView<'_>) -> Option<&'a Arc<Task>> {
         let newest = self.newest()?;
         let displaced = self.tasks().rfind(|task| {
-            service_view.view.eviction(task).is_some()
+            task.eviction.is_some()
                 || (service_view.is_paused() && task.status.is_stopped_with_service())
         })?;
         if displaced.id == newest.id {

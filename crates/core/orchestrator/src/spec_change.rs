@@ -179,7 +179,6 @@ fn carry_over_settings(previous: &mut ServiceSpec, old: &ServiceSpec, new: &Serv
 }
 
 fn resume(status: &mut UpdateStatus, now: Timestamp) {
-    // At feature level 1, only this message records the origin.
     let (state, message) = match status.state {
         UpdateState::RollbackPaused => (UpdateState::RollbackStarted, "rollback resumed"),
         _ => (UpdateState::Updating, "update resumed"),

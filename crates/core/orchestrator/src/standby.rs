@@ -11,16 +11,11 @@ use crate::node_fit;
 use crate::service_view::ServiceView;
 use crate::slot::Slot;
 
-/// Whether a task of this spec may have been a standby for `old`.
-pub(crate) fn may_follow(service_view: &ServiceView<'_>, old: &Task, spec: &ServiceSpec) -> bool {
-    in_place::pulls_first(service_view.view.feature_level(), &old.service_spec, spec)
-}
-
 /// Whether the task that replaces `old` is to be a standby.
 pub(crate) fn is_needed(service_view: &ServiceView<'_>, old: &Task) -> bool {
     old.status.state == TaskState::Running
         && !service_view.is_lost(old)
-        && may_follow(service_view, old, &service_view.service.spec)
+        && in_place::pulls_first(&old.service_spec, &service_view.service.spec)
 }
 
 /// Returns the node for a standby. It is normally the node of `old`, because the scheduler would

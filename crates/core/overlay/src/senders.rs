@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use cluster_state::{Change, State};
 use types::data_path::{LINKS_MAX, SOURCES_LABEL};
-use types::level::SENDER_FILTER;
-use types::{Capability, Node, Subnet};
+use types::{Node, Subnet};
 
 /// Every node receives all addresses after each change, so larger clusters get no filter.
 const NODES_MAX: usize = 500;
@@ -25,8 +24,6 @@ pub struct Senders(Arc<[Subnet]>);
 /// Why the addresses of the members are not known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UnknownSenders {
-    /// The cluster's feature level is too low.
-    Level,
     /// The cluster has too many nodes.
     TooManyNodes,
     /// The node with this name does not report all its addresses.
@@ -41,9 +38,6 @@ impl Senders {
     /// # Errors
     /// If packets of a member may come from another address.
     pub fn of(view: &State) -> Result<Self, UnknownSenders> {
-        if view.feature_level() < SENDER_FILTER {
-            return Err(UnknownSenders::Level);
-        }
         if view.nodes().len() > NODES_MAX {
             return Err(UnknownSenders::TooManyNodes);
         }
@@ -67,7 +61,7 @@ impl Senders {
             Change::Node(diff) => {
                 diff.old.as_deref().map(sources) != diff.new.as_deref().map(sources)
             }
-            Change::Cluster(_) | Change::Ingress(_) => true,
+            Change::Ingress(_) => true,
             _ => false,
         }
     }
@@ -90,7 +84,6 @@ impl FromIterator<Subnet> for Senders {
 impl std::fmt::Display for UnknownSenders {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Level => write!(f, "the cluster is below feature level {SENDER_FILTER}"),
             Self::TooManyNodes => write!(f, "the cluster has more than {NODES_MAX} nodes"),
             Self::Unreported(node) => write!(
                 f,
@@ -148,14 +141,13 @@ fn sources(node: &Node) -> Result<Vec<Subnet>, UnknownSenders> {
 
 /// Checks that the node's record has every address under which other nodes may see it.
 fn check_complete(node: &Node) -> Result<(), UnknownSenders> {
-    let unreported = || UnknownSenders::Unreported(node.hostname().to_owned());
     let Some(links) = &node.data_path.links else {
-        // A node with this capability reports right after it has joined. Opening every node for
-        // that moment would gain nothing.
-        return if node.has(Capability::PortScopes) { Ok(()) } else { Err(unreported()) };
+        // A node reports right after it has joined. Opening every node for that moment would gain
+        // nothing.
+        return Ok(());
     };
     if links.addresses.len() >= LINKS_MAX {
-        return Err(unreported());
+        return Err(UnknownSenders::Unreported(node.hostname().to_owned()));
     }
 
     // Behind NAT, the managers have seen where its packets come from only if both take one way.
@@ -187,15 +179,14 @@ fn with_temporary_addresses(address: IpAddr, own: &[IpAddr]) -> Subnet {
 mod tests {
     use types::data_path::Links;
     use types::node::NodeDescription;
-    use types::{NodeId, NodeSpec};
+    use types::{Capability, NodeId, NodeSpec};
 
     use super::*;
 
-    /// Returns a node of 0.6.0 or later that managers see at `observed`.
+    /// Returns a node that managers see at `observed`.
     fn member(observed: &str, own: &[&str]) -> Node {
         let mut description = NodeDescription { hostname: "n1".into(), ..Default::default() };
         description.engine.plugins.push(Capability::OverlayNetworks);
-        description.engine.plugins.push(Capability::PortScopes);
 
         let mut node = Node::new(NodeId::MIN, NodeSpec::default());
         node.description = Some(Arc::new(description));
@@ -254,13 +245,8 @@ mod tests {
         node.data_path.links = None;
         assert_eq!(listed(&node).unwrap(), "10.0.0.1/32", "it has just joined");
 
-        let mut old = NodeDescription { hostname: "old".into(), ..Default::default() };
-        node.description = Some(Arc::new(old.clone()));
+        node.description = Some(Arc::new(NodeDescription::default()));
         assert_eq!(listed(&node).unwrap(), "", "it is a stock engine");
-
-        old.engine.plugins.push(Capability::OverlayNetworks);
-        node.description = Some(Arc::new(old));
-        assert_eq!(listed(&node), Err(UnknownSenders::Unreported("old".into())));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
-use types::{Network, NetworkId, NodeId};
+use types::{NetworkId, NodeId};
 
 use crate::diff::differences;
 use crate::directory::DirectoryEntry;
@@ -28,7 +28,6 @@ pub struct NodeSubscription {
     senders: Senders,
     mesh: Option<Mesh>,
     encryption: Option<Encryption>,
-    knows_encryption: bool,
 }
 
 impl NodeSubscription {
@@ -41,22 +40,11 @@ impl NodeSubscription {
             senders: Senders::default(),
             mesh: None,
             encryption: None,
-            knows_encryption: true,
         }
     }
 
-    /// Starts a subscription for a release without encryption. It omits encrypted networks, because
-    /// the node would send their traffic in cleartext.
-    pub fn of_older_node(node: NodeId) -> Self {
-        Self { knows_encryption: false, ..Self::new(node) }
-    }
-
-    fn may_know(&self, registry: &Registry, network: &Network) -> bool {
-        self.knows_encryption || !Encryption::covers(registry.encryption.as_ref(), network)
-    }
-
     fn encryption_update(&mut self, registry: &Registry) -> Option<NetworkUpdate> {
-        let is_user = self.knows_encryption && registry.tunnel_users.contains(self.node);
+        let is_user = registry.tunnel_users.contains(self.node);
         let known = if is_user { registry.encryption.as_ref() } else { None };
 
         let sent = std::mem::replace(&mut self.encryption, known.cloned());
@@ -68,11 +56,8 @@ impl NodeSubscription {
         let mut updates = Vec::from_iter(self.encryption_update(registry));
 
         let joined = registry.networks_of.get(&self.node).into_iter().flatten();
-        let is_visible = |id: &&NetworkId| {
-            let endpoints = registry.endpoints.get(*id);
-            endpoints.is_some_and(|endpoints| self.may_know(registry, &endpoints.network))
-        };
-        let networks: BTreeSet<_> = joined.filter(is_visible).copied().collect();
+        let is_known = |id: &&NetworkId| registry.endpoints.contains_key(*id);
+        let networks: BTreeSet<_> = joined.filter(is_known).copied().collect();
 
         self.endpoints.retain(|id, _| {
             let stays = networks.contains(id);
@@ -131,9 +116,7 @@ impl NodeSubscription {
     }
 
     fn mesh_updates(&mut self, registry: &Registry, updates: &mut Vec<NetworkUpdate>) {
-        let mesh = registry.mesh.as_ref().filter(|mesh| {
-            mesh.nodes.contains_key(&self.node) && self.may_know(registry, &mesh.network)
-        });
+        let mesh = registry.mesh.as_ref().filter(|mesh| mesh.nodes.contains_key(&self.node));
         let network_id = mesh.map(|mesh| mesh.network.id);
         if let Some(left) = self.mesh.take_if(|sent| Some(sent.network.id) != network_id) {
             updates.push(NetworkUpdate::Left(left.network.id));

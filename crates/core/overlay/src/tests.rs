@@ -227,7 +227,7 @@ fn srv_records_list_the_serving_tasks_of_the_clients_networks_with_their_ports()
 fn only_nodes_that_a_replication_group_names_or_that_report_a_copy_run_wireguard() {
     let mut harness = Harness::new();
     let mut cluster = Cluster::new(ClusterId::MIN, <_>::default());
-    cluster.feature_level = types::level::REPLICATED_VOLUMES;
+    cluster.feature_level = types::level::NEWEST;
     harness.apply(Action::Create(cluster.into()));
     let mut nodes = [1, 2, 3].map(|n| (NodeSubscription::new(node(n)), NodeNetworks::new(node(n))));
     let mut users = |harness: &Harness| {
@@ -268,6 +268,8 @@ fn only_nodes_that_a_replication_group_names_or_that_report_a_copy_run_wireguard
         device: None,
         may_resync: false,
         is_refused: false,
+        sequence: 0,
+        is_restored: false,
         is_mounted: false,
         finished: <_>::default(),
         differing_bytes: None,

@@ -1,8 +1,7 @@
 //! The capabilities that a node offers and that a task requires.
 //!
 //! A node reports what it supports and what its operator allows as plugins of its engine. Stock
-//! engines and older releases report none of these plugins, so they never get a task with run
-//! options.
+//! engines report none of these plugins, so they never get a task with run options.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -83,8 +82,8 @@ impl Offer {
     /// Adds what the node has and allows to its description.
     pub fn describe(&self, engine: EngineFacts, node: &mut NodeDescription) {
         let named = |family, name: &str| Plugin::Named(family, name.to_owned());
-        let capabilities = [Capability::RunOptions, Capability::SharedNetworks];
-        let mut listed = BTreeSet::from(capabilities.map(Plugin::from));
+        let mut listed =
+            BTreeSet::from([Capability::RunOptions.into(), types::previous::shared_networks()]);
         listed.extend(self.allowed.iter().map(|allowed| named(Family::Permission, allowed.name())));
         listed.extend(engine.runtimes.iter().map(|name| named(Family::OciRuntime, name)));
         match &engine.cdi_devices {
@@ -147,7 +146,6 @@ pub struct RunRequirements {
     permissions: BTreeSet<Permission>,
     runtime: Option<String>,
     cdi_devices: Vec<String>,
-    shares_network: bool,
     /// The error, if the options cannot be parsed. That is possible because managers of earlier
     /// releases stored these labels without validating them.
     invalid: Option<String>,
@@ -160,7 +158,6 @@ impl From<&RunOptions> for RunRequirements {
             permissions: options.permissions(),
             runtime: options.runtime.clone(),
             cdi_devices: options.cdi_devices().map(str::to_owned).collect(),
-            shares_network: options.network_mode.is_some(),
             invalid: None,
         }
     }
@@ -182,9 +179,6 @@ impl RunRequirements {
         let listed = &node.engine.plugins;
         if !listed.has(Capability::RunOptions) {
             return Some("does not support run options".to_owned());
-        }
-        if self.shares_network && !listed.has(Capability::SharedNetworks) {
-            return Some("needs swarmd 0.4.0 to share a network namespace".to_owned());
         }
 
         // A name with a dot is a containerd shim. The engine runs any installed shim but does not

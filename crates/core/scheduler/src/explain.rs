@@ -706,33 +706,30 @@ fn describe_plugin(plugin: &Plugin) -> String {
 
     let feature = match plugin {
         Plugin::Capability(Capability::Routes) => {
-            "support for routes, which needs swarmd 0.3.0 on the machine of its tasks"
-        }
-        Plugin::Capability(Capability::ExtendedRoutes) => {
-            "support for HTTPS to its tasks, which needs swarmd 0.4.0"
+            "support for routes, which needs swarmd on the machine of its tasks"
         }
         Plugin::Capability(Capability::StoredImages) => {
-            "access to pushed images, which needs swarmd 0.3.0 with Docker"
+            "access to pushed images, which needs swarmd with Docker"
         }
         Plugin::Capability(Capability::SeededVolumes) => {
-            "support for volumes with initial content, which needs swarmd 0.3.0 and a local \
+            "support for volumes with initial content, which needs swarmd and a local \
              Docker Engine that is not rootless"
         }
         Plugin::Capability(Capability::StoredContent) => {
-            "support for large files of a project, which needs swarmd 0.4.0 and a local Docker \
+            "support for large files of a project, which needs swarmd and a local Docker \
              Engine that is not rootless"
         }
         Plugin::Capability(Capability::OneOffCommands) => {
-            "support for one-off commands, which needs swarmd 0.4.0 with Docker"
+            "support for one-off commands, which needs swarmd with Docker"
         }
         Plugin::Capability(Capability::StackCopies) => {
-            "support for previews and drills, which needs a later swarmd than 0.5.0"
+            "support for previews and drills, which needs swarmd"
         }
         Plugin::Capability(Capability::Ipv6) => {
-            "support for IPv6, which needs swarmd 0.3.0 and a kernel with IPv6"
+            "support for IPv6, which needs swarmd and a kernel with IPv6"
         }
         Plugin::Capability(Capability::PortScopes) => {
-            "support for ports with an address, interface or constraint, which needs swarmd 0.3.0"
+            "support for ports with an address, interface or constraint, which needs swarmd"
         }
         _ => return format!("{} plugin {}", plugin.kind().to_lowercase(), plugin.name()),
     };

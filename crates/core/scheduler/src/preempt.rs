@@ -344,7 +344,7 @@ impl Nomination {
 
 /// Returns the pending task that is waiting for `victim` to end.
 pub(crate) fn preemptor_of<'s>(view: &'s State, victim: &Task) -> Option<&'s Arc<Task>> {
-    let Eviction::PreemptedBy(preemptor) = view.eviction(victim)? else {
+    let Eviction::PreemptedBy(preemptor) = *victim.eviction.as_deref()? else {
         return None;
     };
     let preemptor = view.tasks().get(preemptor)?;

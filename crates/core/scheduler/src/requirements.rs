@@ -306,9 +306,6 @@ fn add_network_plugins(task: &Task, is_in_mesh: bool, add: &mut impl FnMut(Plugi
     if !spec.options.routes.is_empty() {
         add(Capability::Routes.into());
     }
-    if spec.options.routes.values().any(|route| route.tls) {
-        add(Capability::ExtendedRoutes.into());
-    }
 }
 
 fn mounts_cluster_volume(task: &Task) -> bool {

@@ -14,5 +14,4 @@ mod rebalancing;
 mod reference;
 mod run_options;
 mod strategies;
-mod upgrading;
 mod waiting;

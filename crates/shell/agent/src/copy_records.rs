@@ -10,12 +10,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use atomic_write_file::AtomicWriteFile;
 use executor::Volume;
 use prost::Message;
 use wire::swarm::v1::{CopyRecord, CopyRecords};
 
 const FILE: &str = "swarmd-generation";
-const NEW_FILE: &str = "swarmd-generation.new";
 
 /// Orders the updates of reports and of starting tasks, each of which reads a file and replaces it.
 static WRITING: Mutex<()> = Mutex::new(());
@@ -106,11 +106,9 @@ fn store_record(home: &Path, cluster_id: &str, new: &CopyRecord) -> io::Result<b
 }
 
 fn replace_atomically(home: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = File::create(home.join(NEW_FILE))?;
+    let mut file = AtomicWriteFile::open(home.join(FILE))?;
     file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(home.join(NEW_FILE), home.join(FILE))?;
-    File::open(home)?.sync_all()
+    file.commit()
 }
 
 fn overwrite_in_place(home: &Path, bytes: &[u8]) -> io::Result<()> {

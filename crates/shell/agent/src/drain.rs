@@ -6,11 +6,9 @@
 
 use std::time::Duration;
 
-use rpc::compat;
 use rpc::v1::networks_client::NetworksClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tonic::Status;
 use tonic::transport::Channel;
 use types::TaskId;
 use wire::swarm::v1::{AwaitDrainRequest, ConfirmNetworksRequest};
@@ -36,7 +34,7 @@ pub(crate) async fn wait(session: &watch::Receiver<Option<Channel>>, task: TaskI
 }
 
 /// Asks the leader to respond once the task is drained. Returns `false` if the call must be
-/// repeated. A leader of an earlier release does not implement the call, which counts as drained.
+/// repeated.
 async fn await_drain(session: &watch::Receiver<Option<Channel>>, task: TaskId) -> bool {
     let Some(channel) = session.borrow().clone() else {
         return false;
@@ -44,19 +42,7 @@ async fn await_drain(session: &watch::Receiver<Option<Channel>>, task: TaskId) -
 
     let task_id = task.to_string();
     let mut client = NetworksClient::new(channel);
-    match client.await_drain(AwaitDrainRequest { task_id }).await {
-        Ok(_) => true,
-        Err(status) => compat::is_unknown_call(&status),
-    }
-}
-
-/// Whether both the leader and the forwarding manager support confirmations.
-pub(crate) async fn can_confirm(session: Channel) -> Result<bool, Status> {
-    let probe = ConfirmNetworksRequest { version: 0 };
-    match NetworksClient::new(session).confirm(probe).await {
-        Err(status) if compat::is_unknown_call(&status) => Ok(false),
-        answer => answer.map(|_| true),
-    }
+    client.await_drain(AwaitDrainRequest { task_id }).await.is_ok()
 }
 
 /// Reports each version of the network state that has been applied to the kernel.

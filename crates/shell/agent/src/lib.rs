@@ -31,6 +31,7 @@ mod limits;
 mod logs;
 mod networks;
 mod peers;
+mod previous;
 mod removals;
 mod reopen;
 mod session;

@@ -13,9 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 use types::{Attachment, Network, NodeId, TaskId};
 use wire::convert::network_news;
-use wire::swarm::v1::{
-    DetachContainerRequest, FindNetworkRequest, NetworkNews, WatchNetworksRequest,
-};
+use wire::swarm::v1::{DetachContainerRequest, FindNetworkRequest, NetworkNews};
 
 use crate::drain;
 use crate::limits::MESSAGE_BYTES_MAX;
@@ -57,11 +55,9 @@ async fn listen(
     desired: &watch::Sender<Option<NodeNetworks>>,
     applied: watch::Receiver<u64>,
 ) -> Result<(), Status> {
-    let confirms = drain::can_confirm(session.clone()).await?;
-    let request = WatchNetworksRequest { knows_encryption: true, confirms };
     let mut client =
         NetworksClient::new(session.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let mut stream = client.watch(request).await?.into_inner();
+    let mut stream = client.watch(crate::previous::watch_networks_request()).await?.into_inner();
     let Some(first) = stream.message().await? else {
         return Ok(());
     };
@@ -70,7 +66,7 @@ async fn listen(
         ended = apply_updates(first, stream, node, desired) => ended,
         // Confirm only after the first message, because the leader ignores a version that it has
         // not sent.
-        never = drain::confirm(session, applied), if confirms => never,
+        never = drain::confirm(session, applied) => never,
     }
 }
 
@@ -139,10 +135,6 @@ impl Attacher for ManagerAttacher {
 
 fn to_exec_error(status: Status) -> ExecError {
     match status.code() {
-        Code::Unimplemented => ExecError::rejected(
-            "this node's engine has no such network, and those of the cluster take containers \
-             only when all managers are upgraded",
-        ),
         Code::InvalidArgument
         | Code::NotFound
         | Code::FailedPrecondition

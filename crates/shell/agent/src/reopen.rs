@@ -1,6 +1,5 @@
 //! Keeps the auxiliary streams of a session open.
 
-use rpc::compat;
 use tokio::time::sleep;
 
 use crate::limits::STREAM_RETRY_DELAY;
@@ -11,13 +10,8 @@ pub(crate) async fn keep_open<F: Future<Output = Result<(), tonic::Status>>>(
     listen: impl Fn() -> F,
 ) {
     loop {
-        match listen().await {
-            // The manager does not support this stream.
-            Err(status) if compat::is_unknown_call(&status) => {
-                return std::future::pending().await;
-            }
-            Err(status) => tracing::debug!(reason = status.message(), "{what} were cut off"),
-            Ok(()) => {}
+        if let Err(status) = listen().await {
+            tracing::debug!(reason = status.message(), "{what} were cut off");
         }
         sleep(STREAM_RETRY_DELAY).await;
     }

@@ -2,7 +2,6 @@
 //! current ones, and that no snapshot of them is due.
 
 use executor::{ExecError, Executor, TaskRun, Volume, VolumeStorage, Volumes};
-use rpc::compat;
 use rpc::v1::volumes_client::VolumesClient;
 use tokio::time::timeout;
 use tonic::Status;
@@ -61,7 +60,7 @@ pub(crate) async fn check(
     let request = CheckStartRequest { task_id, copies, image_volumes, empty_volumes };
     let answer = match Box::pin(ask_leader(session, request)).await {
         Ok(answer) => answer,
-        Err(status) if compat::is_unknown_call(&status) || !may_exist => return Ok(()),
+        Err(_) if !may_exist => return Ok(()),
         Err(status) => {
             return Err(ExecError::retry(format!(
                 "waiting for a manager to confirm that its volumes are current: {}",

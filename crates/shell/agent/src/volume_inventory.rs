@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use executor::{Executor, Volume, VolumeStorage};
-use rpc::compat;
 use rpc::v1::volumes_client::VolumesClient;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
@@ -70,6 +69,7 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
     let mut last_report: Option<SentReport> = None;
     let mut last_writes = LastWrites::default();
     let mut recorded_numbers = Vec::new();
+    let mut empty_backups = Vec::new();
 
     loop {
         let Ok(Ok(mut list)) = timeout(LIST_TIMEOUT, volumes.list()).await else {
@@ -84,6 +84,7 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
             last_writes: last_writes.of(&list, &copies).await,
             copies,
             missed_numbers: data_age::missed_numbers(&list, &recorded_numbers).await,
+            outgrown_backups: data_age::outgrown_backups(&list, &empty_backups).await,
             begins_session: last_report.is_none(),
             in_use: in_use.clone(),
             empty: empty_image_volumes(&list).await,
@@ -101,16 +102,13 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
                     last_report = Some(SentReport { inventory, sent_at: Instant::now() });
                     let answer = answer.into_inner();
                     recorded_numbers = answer.recorded_numbers;
+                    empty_backups = answer.empty_backups;
                     match homes.store(answer.copies.unwrap_or_default()).await {
                         // A generation has changed, so report again immediately.
                         Ok(true) => continue,
                         Ok(false) => {}
                         Err(error) => tracing::debug!(%error, "cannot store generations"),
                     }
-                }
-                // The leader runs an older version. A leader change starts a new session.
-                Err(status) if compat::is_unknown_call(&status) => {
-                    return std::future::pending().await;
                 }
                 Err(status) => tracing::debug!(error = status.message(), "cannot report volumes"),
             }

@@ -180,7 +180,7 @@ fn expand(word: &str, variables: &Variables) -> String {
 
 /// Returns the instructions, each on one line, without comments and here-documents.
 fn instructions(dockerfile: &str) -> Vec<String> {
-    let text = dockerfile.trim_start_matches('\u{feff}');
+    let text = text::decode_lossy(dockerfile.as_bytes());
     let mut directives = text.lines().take_while(|line| line.starts_with('#'));
     let has_backtick =
         directives.any(|line| line.replace(' ', "").eq_ignore_ascii_case("#escape=`"));

@@ -1,6 +1,6 @@
 //! Finds the programs that a build needs.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::failure::Failure;
 
@@ -32,7 +32,7 @@ impl Programs {
             return Err(Failure::temporary("the build node does not run as root"));
         }
         for (name, package) in OF_SYSTEM {
-            if !SYSTEM_PATH.split(':').any(|dir| Path::new(dir).join(name).is_file()) {
+            if which::which_in(name, Some(SYSTEM_PATH), "/").is_err() {
                 return Err(missing(name, &format!("install the package {package} there")));
             }
         }
@@ -59,7 +59,7 @@ fn locate(name: &str) -> Option<PathBuf> {
         .chain(std::env::split_paths(&path))
         .chain(std::env::split_paths(SYSTEM_PATH))
         .filter(|dir| dir.is_absolute())
-        .find_map(|dir| dir.join(name).canonicalize().ok())
+        .find_map(|dir| which::which(dir.join(name)).ok()?.canonicalize().ok())
 }
 
 fn missing(name: &str, hint: &str) -> Failure {

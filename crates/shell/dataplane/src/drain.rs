@@ -14,8 +14,8 @@ use crate::mesh;
 /// How long to wait for the update that removes a stopping task from load balancing.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long requests in flight may take to finish. Nodes of earlier releases do not confirm that
-/// they have removed a task from load balancing, so this includes a second for them to do so.
+/// How long requests in flight may take to finish. It also covers a node that could not confirm in
+/// time that it has removed a task from load balancing.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// The load balancing state of a task on one network, or in the mesh.

@@ -4,10 +4,12 @@
 //! images then stay.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
-use std::{fs, io};
 
+use atomic_write_file::AtomicWriteFile;
 use bollard::errors::Error;
 use bollard::query_parameters::{ListContainersOptionsBuilder, RemoveImageOptionsBuilder};
 use executor::ExecError;
@@ -202,10 +204,9 @@ fn read(file: &Path) -> io::Result<Vec<Image>> {
 }
 
 fn write(file: &Path, images: &[Image]) -> io::Result<()> {
-    let partial = file.with_extension("partial");
-    fs::write(&partial, serde_json::to_vec(images)?)?;
-    fs::File::open(&partial)?.sync_all()?;
-    fs::rename(partial, file)
+    let mut replacement = AtomicWriteFile::open(file)?;
+    replacement.write_all(&serde_json::to_vec(images)?)?;
+    replacement.commit()
 }
 
 #[cfg(test)]

@@ -17,10 +17,9 @@ const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The credentials that a file gives for the registry of an image, if any.
 pub(crate) async fn login(file: &Path, image: &str) -> Result<Option<PullOptions>, String> {
     let unreadable = |why: String| format!("cannot read {}: {why}", file.display());
-    let text =
-        tokio::fs::read_to_string(file).await.map_err(|error| unreadable(error.to_string()))?;
-    let config = serde_json::from_str(text.trim_start_matches('\u{feff}'))
-        .map_err(|error| unreadable(error.to_string()))?;
+    let bytes = tokio::fs::read(file).await.map_err(|error| unreadable(error.to_string()))?;
+    let text = text::decode(&bytes).map_err(|error| unreadable(error.to_string()))?;
+    let config = serde_json::from_str(&text).map_err(|error| unreadable(error.to_string()))?;
 
     let registry = registry_of(image);
     let found = match helper_for(&config, &registry) {

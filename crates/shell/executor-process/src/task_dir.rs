@@ -15,6 +15,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use atomic_write_file::AtomicWriteFile;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use types::TaskId;
@@ -234,9 +235,9 @@ impl TaskDir {
     }
 
     fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
-        let scratch = self.scratch(name);
-        write_synced(&scratch, value)?;
-        fs::rename(scratch, self.path.join(name))
+        let mut file = AtomicWriteFile::open(self.path.join(name))?;
+        file.write_all(&serde_json::to_vec(value)?)?;
+        file.commit()
     }
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {

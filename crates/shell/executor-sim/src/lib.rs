@@ -49,7 +49,7 @@ pub struct SimConfig {
     pub seed: u64,
     /// The default behaviour of tasks, which labels override.
     pub script: Script,
-    /// The run options that the node offers; `None` simulates a node that predates them.
+    /// The run options that the node offers; `None` simulates a stock engine.
     pub offer: Option<Offer>,
 }
 

@@ -88,7 +88,7 @@ fn prepare_jail(runner: &Runner, run: &Run, checkout: &Checkout) -> Result<Jail,
     };
     jail.env("GIT_BRANCH", branch);
     jail.env("GIT_COMMIT", &run.job.commit);
-    // It is not a flag, which the `swarmctl` of an earlier release would reject.
+    // These are variables, because `swarmctl` may be of another release, and ignores unknown ones.
     jail.env("SWARMCTL_GIT_BASELINE", &run.baseline);
     if run.source.builder.is_some() {
         jail.env("SWARMCTL_GIT_BUILDS", "1");

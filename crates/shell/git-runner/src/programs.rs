@@ -1,6 +1,6 @@
 //! Finds the programs that Git sources need.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use cluster_state::State;
 use types::git::server_of;
@@ -32,7 +32,7 @@ pub fn missing_programs() -> Vec<String> {
 }
 
 pub(crate) fn is_installed(name: &str) -> bool {
-    SYSTEM_PATH.split(':').any(|dir| Path::new(dir).join(name).is_file())
+    which::which_in(name, Some(SYSTEM_PATH), "/").is_ok()
 }
 
 /// Returns the path of a program of one file. One that came with the daemon is preferred.
@@ -44,8 +44,7 @@ pub(crate) fn find(name: &str) -> Option<PathBuf> {
     own.chain(std::env::split_paths(&path))
         .chain(std::env::split_paths(SYSTEM_PATH))
         .filter(|dir| dir.is_absolute())
-        .map(|dir| dir.join(name))
-        .find(|file| file.is_file())
+        .find_map(|dir| which::which(dir.join(name)).ok())
 }
 
 /// Returns the error for a missing program.

@@ -25,7 +25,7 @@ pub(crate) async fn variables_for(server: &Server) -> Vec<(&'static str, OsStrin
     }
 }
 
-/// A source of 0.6.0 may have a private server that only the proxy can reach, and must still work.
+/// Returns whether a private server is reachable directly. Some are only behind the proxy.
 async fn needs_no_proxy(addresses: &[SocketAddr]) -> bool {
     if addresses.iter().all(|address| address.ip().is_loopback()) {
         return true;

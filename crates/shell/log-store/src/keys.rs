@@ -3,11 +3,12 @@
 //! They are stored in a file that is encrypted with the manager's data key. When that key is
 //! rotated, only this file is rewritten, and it gains a new key for the chunks that follow.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use atomic_write_file::AtomicWriteFile;
 use seal::{KEY_BYTES, Key, Opener, Sealer};
 
 const CONTEXT: &[u8] = b"keys of kept logs";
@@ -37,11 +38,8 @@ pub fn load(dir: &Path, data_keys: &[Key]) -> io::Result<Vec<Key>> {
     Sealer::new(current).seal(CONTEXT, &bytes, &mut resealed);
 
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    let temporary = path.with_extension("new");
-    let mut file = File::create(&temporary)?;
+    let mut file = AtomicWriteFile::open(path)?;
     file.write_all(&resealed)?;
-    file.sync_all()?;
-    fs::rename(temporary, path)?;
-    File::open(dir)?.sync_all()?;
+    file.commit()?;
     Ok(parse(&bytes))
 }

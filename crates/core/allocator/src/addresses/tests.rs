@@ -9,8 +9,8 @@ use types::entropy::SeededEntropy;
 use types::network::{IpamConfig, IpamOptions, NetworkAttachment};
 use types::service::{Endpoint, VirtualIp};
 use types::{
-    Annotations, Cluster, ClusterId, ClusterSpec, Meta, Network, NetworkId, NetworkSpec, Service,
-    ServiceId, ServiceMode, ServiceSpec, SlotKey, Task, TaskId, TaskState, Timestamp,
+    Annotations, Meta, Network, NetworkId, NetworkSpec, Service, ServiceId, ServiceMode,
+    ServiceSpec, SlotKey, Task, TaskId, TaskState, Timestamp,
 };
 
 use super::{AddressError, AddressPool, Holder};
@@ -170,17 +170,14 @@ fn hands_over_address_if_successor_waits_or_node_is_lost() {
     let held: fn(&mut Task) = |task| task.desired_state = TaskState::Ready;
     let lost: fn(&mut Task) = |task| task.node_id = types::NodeId::from_u128(9);
     let plain: fn(&mut Task) = |_| {};
-    for (feature_level, old, stops, slot, next, passes) in [
-        (1, plain, true, 1, held, false),
-        (2, plain, true, 1, held, true),
-        (2, lost, true, 1, plain, true),
-        (2, plain, true, 1, plain, false),
-        (2, lost, false, 1, held, false),
-        (2, lost, true, 2, held, false),
+    for (old, stops, slot, next, passes) in [
+        (plain, true, 1, held, true),
+        (lost, true, 1, plain, true),
+        (plain, true, 1, plain, false),
+        (lost, false, 1, held, false),
+        (lost, true, 2, held, false),
     ] {
         let mut harness = Harness::new("10.0.1.0/24");
-        let cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
-        harness.apply(Action::Create(Object::from(Cluster { feature_level, ..cluster })));
         let (task, first) = harness.create(1, old).unwrap();
         if stops {
             let state = TaskState::Shutdown;
@@ -196,9 +193,6 @@ fn hands_over_address_if_successor_waits_or_node_is_lost() {
 fn a_replacement_gets_the_address_of_an_unconfirmed_task_only_while_its_node_is_down() {
     for (state, is_shared) in [(types::NodeState::Down, true), (types::NodeState::Ready, false)] {
         let mut harness = Harness::new("10.0.1.0/24");
-        let cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
-        let feature_level = types::level::ABSENT_TASKS;
-        harness.apply(Action::Create(Object::from(Cluster { feature_level, ..cluster })));
         let mut node = types::Node::new(types::NodeId::MIN, types::NodeSpec::default());
         node.status.state = state;
         harness.apply(Action::Create(node.into()));
@@ -226,9 +220,6 @@ fn a_task_on_a_stuck_engine_hands_over_its_address_unless_that_is_on_a_lan() {
     ] {
         let mut harness = Harness::new("10.0.1.0/24");
         harness.network.spec.driver = Some(types::Driver { name: driver.into(), ..<_>::default() });
-        let cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
-        let feature_level = types::level::NEWEST;
-        harness.apply(Action::Create(Object::from(Cluster { feature_level, ..cluster })));
 
         let mut description = types::node::NodeDescription::default();
         label.set(&mut description.engine.labels, "it is sick");

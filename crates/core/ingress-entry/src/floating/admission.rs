@@ -10,7 +10,7 @@ use super::fitness::{Unfit, check, report_of};
 use super::{assign, enter, is_served, successor};
 use crate::eligibility::{Ineligible, is_connected};
 
-/// How long a check waits for all nodes. A node of release 0.3.0 never reports.
+/// How long a check waits for all nodes.
 const REPORT_WAIT: Duration = Duration::from_secs(8);
 
 /// How long a phase may take before the address is refused.

@@ -13,7 +13,7 @@ use crate::eligibility::{self, Ineligible};
 pub enum Unfit<'a> {
     /// The node must not receive visitors at all.
     Node(Ineligible),
-    /// The node has not reported on the address. A node of release 0.3.0 never does.
+    /// The node has not reported on the address.
     NoReport,
     /// The address is in none of the node's subnets.
     OffLink,
@@ -30,7 +30,7 @@ impl fmt::Display for Unfit<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(why) => why.fmt(f),
-            Self::NoReport => f.write_str("has not reported on it (this needs swarmd 0.4.0)"),
+            Self::NoReport => f.write_str("has not reported on it"),
             Self::OffLink => f.write_str("has no connected interface in its subnet"),
             Self::Own => f.write_str("has it as its own address"),
             Self::Failed(why) => write!(f, "cannot hold it: {why}"),

@@ -170,7 +170,7 @@ fn the_address_moves_when_its_holder_is_no_longer_eligible_and_never_returns() {
         (|w| w.set(1, NodeState::Down), "is down"),
         (|w| w.edit_node(1, |n| n.spec.availability = Availability::Drain), "is drained"),
         (|w| w.edit_proxy(1, |p| p.problems = vec!["crashed".into()]), "failing proxy"),
-        (|w| w.edit_proxy(1, |p| p.addresses.clear()), "0.4.0"),
+        (|w| w.edit_proxy(1, |p| p.addresses.clear()), "has not reported on it"),
         (|w| w.report(1, |r| r.state = AddressState::OffLink), "no connected interface"),
         (|w| w.write(Action::Remove(Key::Node(id(1)))), "removed"),
     ];
@@ -305,7 +305,7 @@ fn an_address_that_fails_a_check_is_refused_for_good() {
 
     let mut world = added();
     world.wait(30);
-    world.assert_refused("needs swarmd 0.4.0");
+    world.assert_refused("has not reported on it");
 
     let mut world = added();
     world.report_all(AddressState::Standby);

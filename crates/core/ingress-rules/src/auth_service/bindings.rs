@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use cluster_state::{Action, Draft, Record, State};
 use control_base::crud;
 use types::ingress::guards::{Binding, Logins};
-use types::{Service, ServiceId, level};
+use types::{Service, ServiceId};
 
 use super::lookup::Lookup;
 use super::{
@@ -24,10 +24,6 @@ use crate::Result;
 /// Updates the bindings after a service was created, updated or removed. `before` is the state
 /// without that change.
 pub fn follow(draft: &mut Draft, before: &State, changed: ServiceId) -> Result<()> {
-    if before.feature_level() < level::LOGINS {
-        return Ok(());
-    }
-
     let after = draft.state().clone();
     let change = ServiceChange { before, after: &after, changed };
     match (before.services().get(changed), after.services().get(changed)) {

@@ -6,11 +6,10 @@
 
 use cluster_state::{Record, State};
 use control_base::error::ControlError;
-use types::{Service, TaskState, level};
+use types::{Service, TaskState};
 
 use super::lookup::Lookup;
-use super::report::describe_refusal;
-use super::{Resolver, Scope, USE_FULL_NAME, defined_hosts, served_hosts};
+use super::{Resolver, Scope, USE_FULL_NAME, defined_hosts};
 
 /// The cluster before and after all changes of a deploy.
 pub struct Deploy<'a> {
@@ -38,24 +37,7 @@ impl<'a> Deploy<'a> {
         if old.is_none_or(|old| first_guess(&self.before, old).is_none()) {
             refusals.extend(first_guess(&self.after, service));
         }
-        refusals.extend(self.check_without_bindings(service));
         refusals
-    }
-
-    /// Refuses a new URL whose service would be guessed again for every routing table.
-    fn check_without_bindings(&self, definer: &Service) -> Option<String> {
-        let state = self.after.state;
-        if state.feature_level() >= level::LOGINS {
-            return None;
-        }
-
-        let old = self.before.state.services().get(definer.id);
-        let known = old.map(|old| defined_hosts(&old.spec)).unwrap_or_default();
-        let lookup = Lookup::new(state, Scope::of(definer));
-        served_hosts(state, &definer.spec).difference(&known).find_map(|host| {
-            let name = lookup.resolve(host).filter(|name| lookup.is_guess(host, name))?;
-            Some(describe_refusal(host, &name))
-        })
     }
 
     /// Refuses a service of the definer's stack that is named like a different login service.
@@ -86,17 +68,12 @@ impl<'a> Deploy<'a> {
 }
 
 /// Refuses a new service that is named like the login service of a running service of its stack.
-/// Also refuses one whose login service would be a guess that the cluster cannot store.
 pub fn check_new_service(before: &State, after: &State, new: &Service) -> Result<(), ControlError> {
     if before.enabled_ingress().is_none() {
         return Ok(());
     }
 
     let deploy = Deploy::new(before, after);
-    if let Some(cause) = deploy.check_without_bindings(new) {
-        return Err(ControlError::Precondition(cause));
-    }
-
     let stack = Scope::of(new).stack();
     if stack.is_none() {
         return Ok(());

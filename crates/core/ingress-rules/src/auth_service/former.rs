@@ -2,9 +2,9 @@
 
 use cluster_state::{Action, Diff, Draft, State};
 use control_base::crud;
+use types::Service;
 use types::ingress::Ingress;
 use types::ingress::guards::{FormerBinding, Logins};
-use types::{Service, level};
 
 use super::Scope;
 use super::meaning::is_full_name;
@@ -42,7 +42,7 @@ pub(super) fn keep(draft: &mut Draft, loser: &Service, mut lost: Logins) -> Resu
         !is_full_name(host, service) && !is_kept
     });
     let Some(old) = state.ingress() else { return Ok(()) };
-    if lost.is_empty() || state.feature_level() < level::FORMER_BINDINGS {
+    if lost.is_empty() {
         return Ok(());
     }
 

@@ -11,11 +11,11 @@
 use std::collections::BTreeSet;
 
 use cluster_state::Record;
+use types::ServiceSpec;
 use types::ingress::guards::{
     AWAITED_ALIASES_LABEL, AWAITED_LOGINS_LABEL, Binding, LOGIN_LABEL_PREFIX,
 };
 use types::release::Release;
-use types::{ServiceSpec, level};
 
 use super::lookup::Lookup;
 use super::{Scope, defined_hosts, former, hosts_of, is_service_name};
@@ -62,11 +62,10 @@ impl<'a> Lookup<'a> {
         service.is_none_or(|service| self.may_ask(service, host)).then(|| name.to_owned())
     }
 
-    /// Returns whether the URL was stored while no binding could be. Its site must stay up.
+    /// Returns whether the URL was stored without a binding. Its site must stay up.
     fn predates_bindings(&self, host: &str) -> bool {
         let stored = self.definer.id.and_then(|id| self.state.services().get(id));
-        self.state.feature_level() < level::LOGINS
-            || stored.is_some_and(|service| hosts_of(service).contains(host))
+        stored.is_some_and(|service| hosts_of(service).contains(host))
     }
 
     /// Returns the service for a URL that the definer has just been given, by any client.
@@ -143,7 +142,7 @@ impl<'a> Lookup<'a> {
     /// Returns whether a new binding of a host is a guess that the user has yet to confirm. It is
     /// not if the stack has, or has had, the same binding with a confirmation.
     pub(super) fn is_new_guess(&self, host: &str, name: &str) -> bool {
-        if name.is_empty() || self.state.feature_level() < level::GUESSED_LOGINS {
+        if name.is_empty() {
             return false;
         }
 

@@ -138,7 +138,7 @@ fn describe_unconfirmed(host: &str, candidates: &BTreeSet<String>) -> String {
 }
 
 /// Describes why a deploy does not bind a host to its only candidate.
-pub(super) fn describe_refusal(host: &str, candidate: &String) -> String {
+fn describe_refusal(host: &str, candidate: &String) -> String {
     format!(
         "for forward authentication, {host:?} cannot be assumed to mean service {candidate}; {}",
         advice(host, [candidate])

@@ -50,7 +50,7 @@ fn with_tunnel(mut node: Node) -> Node {
     node
 }
 
-fn of_0_6_0(mut node: Node) -> Node {
+fn without_data_plane(mut node: Node) -> Node {
     let hostname = node.hostname().to_owned();
     node.description = Some(Arc::new(NodeDescription { hostname, ..NodeDescription::default() }));
     node
@@ -101,21 +101,20 @@ fn only_an_entry_node_behind_nat_is_also_tried_at_its_https_port() {
 
     assert_eq!(listed(&ingress, &at_home(2, &[])).unwrap(), "192.0.2.2:8443");
     assert_eq!(listed(&ingress, &public(2, &[])), None);
-    assert_eq!(listed(&ingress, &of_0_6_0(at_home(2, &[]))), None);
+    assert_eq!(listed(&ingress, &without_data_plane(at_home(2, &[]))), None);
 
     ingress.settings.constraints.push("node.hostname!=n2".to_owned());
     assert_eq!(listed(&ingress, &at_home(2, &[])), None);
 }
 
 #[test]
-fn a_worker_behind_nat_is_not_cut_off_if_it_has_had_visitors_or_cannot_tell() {
+fn a_worker_behind_nat_is_not_cut_off_if_it_has_had_visitors() {
     let mut visited = at_home(2, &[]);
     let engine = &mut Arc::make_mut(visited.description.as_mut().unwrap()).engine;
     EngineLabel::HasVisitors.set(&mut engine.labels, "1");
 
     assert!(is_second_cut_off(&[public(1, &[2]), at_home(2, &[])]));
     assert!(!is_second_cut_off(&[public(1, &[2]), visited]));
-    assert!(!is_second_cut_off(&[public(1, &[2]), of_0_6_0(at_home(2, &[]))]));
 }
 
 #[test]
@@ -176,12 +175,9 @@ fn reports_count_only_while_both_nodes_have_a_session() {
 
 #[test]
 fn the_remedy_fits_the_networks_of_both_nodes() {
-    let old = of_0_6_0(with_tunnel(at_home(2, &[])));
-
     for (entry, node, remedy) in [
         (public(1, &[2]), public(2, &[]), "allow 2378/tcp"),
         (public(1, &[2]), at_home(2, &[]), "--encrypt-traffic"),
-        (public(1, &[2]), old, "upgrade it"),
         (public(1, &[2]), with_tunnel(at_home(2, &[])), "open the WireGuard port"),
         (at_home(1, &[2]), with_tunnel(at_home(2, &[])), "different NAT routers"),
     ] {

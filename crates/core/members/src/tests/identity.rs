@@ -14,7 +14,6 @@ fn identity(specs: &[ServiceSpec]) -> Vec<String> {
     let mut assignment = world.task(task);
     add_identity(&world.state, &mut assignment);
 
-    assert_eq!(assignment.service_spec.options.members, None, "older nodes refuse the setting");
     let container = assignment.spec().container().unwrap();
     [container.hostname.clone()].into_iter().chain(container.env.clone()).collect()
 }

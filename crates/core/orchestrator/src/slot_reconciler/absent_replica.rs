@@ -14,7 +14,6 @@
 
 use std::sync::Arc;
 
-use types::level::ABSENT_TASKS;
 use types::{ServiceMode, Task, TaskState};
 
 use super::{SlotReconciler, TasksByCondition};
@@ -26,7 +25,7 @@ impl SlotReconciler<'_, '_> {
     /// `tasks`, in which an original that is given up then counts as gone.
     pub(super) fn reconcile_absent_replica(&mut self, tasks: &mut TasksByCondition<'_>) -> bool {
         let has_replicas = matches!(self.service_view.mode, ServiceMode::Replicated { .. });
-        if !has_replicas || self.service_view.view.feature_level() < ABSENT_TASKS {
+        if !has_replicas {
             return false;
         }
 

@@ -24,7 +24,7 @@ impl Outage {
         let mut spec = replicated(1);
         edit(&mut spec);
         let mut cluster = Cluster::new(3, spec);
-        cluster.set_history_and_level(5, types::level::ABSENT_TASKS);
+        cluster.set_history(5);
         cluster.agents.timing.start = 30 * SECOND;
         cluster.run(40 * SECOND);
         Self::of_newest_task(cluster)
@@ -33,7 +33,7 @@ impl Outage {
     /// Like [`Self::new`], but the original belongs to an update, and has not become healthy yet.
     fn while_starting() -> Self {
         let mut cluster = Cluster::new(3, replicated(1));
-        cluster.set_history_and_level(5, types::level::ABSENT_TASKS);
+        cluster.set_history(5);
         cluster.agents.timing.start = 30 * SECOND;
         cluster.run(40 * SECOND);
 
@@ -230,7 +230,7 @@ fn a_replacement_that_is_starting_on_another_absent_node_does_not_displace_the_o
 #[test]
 fn a_member_stays_for_as_long_as_no_node_is_free_for_its_replacement() {
     let mut cluster = Cluster::new(3, replicated(0));
-    cluster.set_history_and_level(5, types::level::ABSENT_TASKS);
+    cluster.set_history(5);
     cluster.update(|spec| {
         spec.mode = replicated(3).mode;
         spec.options.members = Some(Members::Replicas);
@@ -275,7 +275,7 @@ fn outage_with_outdated_replacement(edit: fn(&mut ServiceSpec), has_room: bool) 
     let mut spec = replicated(1);
     edit(&mut spec);
     let mut cluster = Cluster::new(3, spec);
-    cluster.set_history_and_level(5, types::level::ABSENT_TASKS);
+    cluster.set_history(5);
     cluster.agents.timing.start = 30 * SECOND;
     cluster.run(40 * SECOND);
 

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use cluster_state::Action;
-use types::level::SCALING;
 use types::service::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Service, ServiceMode};
 
@@ -19,7 +18,7 @@ fn held_canary(order: UpdateOrder) -> Cluster {
     let mut spec = replicated(5);
     spec.update = Some(UpdateConfig { order, parallelism: 0, ..UpdateConfig::default() });
     let mut c = Cluster::new(2, spec);
-    c.set_history_and_level(0, SCALING);
+    c.set_history(0);
     c.update(|spec| spec.options.canary = 2);
     c.run(LONG);
     c.update(|spec| set_image(spec, "v2"));
@@ -98,7 +97,7 @@ fn redeploying_old_version_ends_canary_update() {
 #[test]
 fn a_canary_that_crashes_is_not_held_and_cannot_be_promoted() {
     let mut c = Cluster::new(2, replicated(3));
-    c.set_history_and_level(5, SCALING);
+    c.set_history(5);
     c.update(|spec| spec.options.canary = 1);
     c.agents.set_behaviour("v2", Behaviour::Crashes);
     c.run(LONG);

@@ -96,11 +96,11 @@ fn tasks_not_reached_by_paused_update_keep_their_own_constraints() {
     c.leader.placer.full = true;
     c.run(Duration::from_secs(10));
     assert_eq!(c.update_state(), UpdateState::Paused);
-    assert_eq!(c.running().len(), 2);
+    assert_eq!(c.running().len(), 3);
     offer(&mut c, 0, memory(100));
     c.run(Duration::from_secs(5));
     assert_eq!(c.evicted().len(), 0);
-    assert_eq!(c.running().len(), 2);
+    assert_eq!(c.running().len(), 3);
 }
 
 /// Creates two tasks on one node, with a constraint that excludes zone b.

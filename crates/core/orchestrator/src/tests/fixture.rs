@@ -173,15 +173,15 @@ impl Cluster {
         self.apply(vec![Step::together(actions)]);
     }
 
-    /// Sets the task history limit.
-    pub(super) fn set_history(&mut self, limit: i64) {
-        self.set_history_and_level(limit, types::level::OLDEST);
+    /// Stops a task for one of a higher priority, as the scheduler does.
+    pub(super) fn preempt(&mut self, task: TaskId) {
+        self.act(Action::Evict { task, cause: types::task::Eviction::PreemptedBy(TaskId::MAX) });
+        self.act(Action::Desire { task, state: TaskState::Shutdown });
     }
 
-    /// Sets the task history limit and the feature level.
-    pub(super) fn set_history_and_level(&mut self, limit: i64, feature_level: u32) {
+    /// Sets the task history limit.
+    pub(super) fn set_history(&mut self, limit: i64) {
         let mut object = cluster_object(ClusterId::random(&mut self.entropy));
-        object.feature_level = feature_level;
         object.spec.task_history_retention_limit = limit;
         self.act(Action::Create(Object::from(object)));
     }
@@ -230,6 +230,10 @@ impl Cluster {
         let mut tasks = self.in_state(TaskState::Running);
         tasks.retain(|t| is_up(&self.state, t) && t.desired_state == TaskState::Running);
         tasks
+    }
+
+    pub(super) fn count_running(&self, image: &str) -> usize {
+        self.images_running().values().filter(|running| *running == image).count()
     }
 
     /// The slots that run a task, with the image they run.

@@ -108,7 +108,7 @@ fn only_the_prompt_eviction_of_a_retry_delays_its_replacement() {
         let mut spec = replicated(1);
         spec.task.restart = restart(RestartCondition::Any, 0);
         let mut c = Cluster::new(1, spec);
-        c.set_history_and_level(5, types::level::NEWEST);
+        c.set_history(5);
         c.agents.set_behaviour("v1", Behaviour::Slow);
         c.settle();
         c.add_node();

@@ -80,11 +80,6 @@ fn update() -> impl Strategy<Value = UpdateConfig> {
     })
 }
 
-/// Generates a feature level that lacks standby tasks, or one that has them.
-fn level() -> impl Strategy<Value = u32> {
-    prop::sample::select(vec![types::level::OLDEST, types::level::NEWEST])
-}
-
 fn apply_event(c: &mut Cluster, event: &Event) {
     match event {
         Event::Fail(n) => {
@@ -198,7 +193,6 @@ proptest! {
         mode in mode(),
         config in update(),
         history in -1..6i64,
-        level in level(),
         events in prop::collection::vec(event(), 1..40),
     ) {
         let mut spec = spec(mode);
@@ -206,7 +200,7 @@ proptest! {
         spec.rollback = spec.update;
         spec.task.restart = restart(RestartCondition::Any, 0);
         let mut c = Cluster::new(NODES, spec);
-        c.set_history_and_level(history, level);
+        c.set_history(history);
         c.settle();
         for event in &events {
             apply_event(&mut c, event);
@@ -222,7 +216,6 @@ proptest! {
     fn one_update_never_has_more_slots_in_flight_than_its_parallelism(
         config in update(),
         global in any::<bool>(),
-        level in level(),
         history in 0..6i64,
         events in prop::collection::vec(event(), 1..30),
     ) {
@@ -231,7 +224,7 @@ proptest! {
         let mut spec = spec(mode);
         spec.update = Some(config);
         let mut c = Cluster::new(NODES, spec);
-        c.set_history_and_level(history, level);
+        c.set_history(history);
         c.settle();
         c.update(|s| set_image(s, "v9"));
         for event in events.iter().filter(|e| !matches!(e, Event::Update(_) | Event::Scale(_))) {

@@ -11,6 +11,7 @@ use types::{
 };
 
 use super::fixture::{Behaviour, Cluster, replicated, restart, set_image, spec, update_config};
+use crate::JOB_ABSENCE_MAX;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -115,8 +116,7 @@ fn a_job_slot_that_completes_after_all_is_not_run_again() {
         volumes: Vec::new(),
     });
     c.set_node_state(0, NodeState::Down);
-    let plan = c.plan();
-    c.apply(plan.steps);
+    c.run(JOB_ABSENCE_MAX + SECOND);
     c.set_node_state(0, NodeState::Ready);
     let plan = c.plan();
     let task = c.tasks()[0].clone();
@@ -160,7 +160,7 @@ fn job_slot_with_surplus_task_is_busy_until_stop_is_applied() {
     c.agents.set_behaviour("v1", Behaviour::Slow);
     let at = c.nodes.iter().position(|n| Some(*n) == first.node_id);
     c.set_node_state(at.unwrap(), NodeState::Down);
-    c.run(10 * SECOND);
+    c.run(JOB_ABSENCE_MAX + 10 * SECOND);
     let second = c.in_state(TaskState::Preparing)[0].clone();
     c.set_node_state(at.unwrap(), NodeState::Ready);
     let complete = c.report(&first, TaskState::Complete);
@@ -236,7 +236,7 @@ fn a_node_that_is_back_at_once_keeps_tasks_that_may_not_be_replaced() {
         c.set_node_state(0, NodeState::Down);
         let plan = c.plan();
         c.set_node_state(0, NodeState::Ready);
-        assert_eq!(c.apply(plan.steps), 1, "the task is not given up");
+        c.apply(plan.steps);
         c.settle();
         assert_eq!(before, ids_running(&c));
     }

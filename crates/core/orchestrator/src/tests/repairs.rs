@@ -20,7 +20,7 @@ fn site(replicas: u64, edit: impl FnOnce(&mut ServiceSpec)) -> (Cluster, Vec<Tas
     let mut spec = replicated(replicas);
     edit(&mut spec);
     let mut cluster = Cluster::new(3, spec);
-    cluster.set_history_and_level(5, types::level::REPAIRS);
+    cluster.set_history(5);
     cluster.agents.timing.start = 30 * SECOND;
     cluster.run(40 * SECOND);
 

@@ -450,7 +450,7 @@ fn check_completions(c: &Cluster, concurrency: Concurrency, slots: usize) {
 /// Records that cluster time has been ahead of the wall clock since `since`.
 fn set_lead(c: &mut Cluster, since: Timestamp, lead: Duration) {
     if c.state.cluster().is_none() {
-        c.set_history_and_level(10, types::level::NEWEST);
+        c.set_history(10);
     }
     let mut object = types::Cluster::clone(c.state.cluster().unwrap());
     object.clock_leads.retain(|period| period.since < since);

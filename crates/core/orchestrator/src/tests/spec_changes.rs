@@ -5,8 +5,8 @@ use std::time::Duration;
 use cluster_state::Action;
 use types::container::PullOptions;
 use types::service::{FailureAction, UpdateState};
-use types::task::{DISPLACED, Placement, RestartCondition, TaskStatus};
-use types::{Availability, ServiceMode, ServiceSpec, TaskId, TaskState};
+use types::task::{Placement, RestartCondition};
+use types::{Availability, ServiceMode, ServiceSpec, TaskState};
 
 use super::fixture::{Behaviour, Cluster, replicated, restart, set_image, spec, update_config};
 use crate::{PLACED_DEADLINE, UNPLACED_DEADLINE};
@@ -38,16 +38,6 @@ fn settled_in_zone_a(nodes: usize, spec: ServiceSpec) -> Cluster {
     c
 }
 
-fn displace(c: &mut Cluster, task: TaskId) {
-    let task = c.state.tasks().get(task).unwrap().clone();
-    let status = TaskStatus {
-        err: format!("{DISPLACED}task x of service y (priority 70 over 0)").into(),
-        ..task.status.clone()
-    };
-    c.act(Action::Report { task: task.id, status: Box::new(status) });
-    c.act(Action::Desire { task: task.id, state: TaskState::Shutdown });
-}
-
 #[test]
 fn restarted_task_gets_new_credentials_without_an_update() {
     let mut c = Cluster::new(2, replicated(3));
@@ -68,7 +58,7 @@ fn restarted_task_gets_new_credentials_without_an_update() {
     assert_eq!(new.count(), 1);
     let old = c.running().into_iter().find(|t| t.spec_version != version);
     let old = old.unwrap().id;
-    displace(&mut c, old);
+    c.preempt(old);
     c.run(20 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Unknown);
     assert_eq!((c.created().len(), c.running().len()), (5, 3));
@@ -221,7 +211,7 @@ fn preempted_task_keeps_its_spec_although_lower_slots_are_free() {
     assert_eq!(c.update_state(), UpdateState::Paused);
     let count = c.running().len();
     let last = c.running().last().unwrap().id;
-    displace(&mut c, last);
+    c.preempt(last);
     c.run(20 * SECOND);
     assert_eq!(c.running().len(), count);
     assert!(c.images_running().values().all(|i| i == "v1"));
@@ -244,7 +234,7 @@ fn preempted_task_is_recreated_after_its_successor_failed() {
     c.run(60 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
     let old = c.running()[0].id;
-    displace(&mut c, old);
+    c.preempt(old);
     c.run(20 * SECOND);
     assert_eq!(c.running().len(), 1);
     assert!(c.images_running().values().all(|i| i == "v1"));
@@ -261,11 +251,11 @@ fn scaling_keeps_the_records_that_an_update_monitors() {
     c.settle();
     c.update(|s| set_image(s, "slow"));
     c.run(SECOND);
-    assert_eq!(c.running().len(), 1);
+    assert_eq!(c.in_state(TaskState::Preparing).len(), 1);
     c.update(|s| s.mode = ServiceMode::Replicated { replicas: 3 });
     c.change_leader();
     c.run(5 * SECOND);
-    assert_eq!(c.running().len(), 1, "one slot is in flight, and the new one");
+    assert_eq!(c.in_state(TaskState::Preparing).len(), 2, "one slot in flight, and the new one");
     assert_eq!(c.update_state(), UpdateState::Updating);
 }
 
@@ -360,9 +350,12 @@ fn resumed_update_skips_unschedulable_replica() {
     c.set_availability(at, Availability::Drain);
     c.run(UNPLACED_DEADLINE + 5 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
+    let other = c.running()[0].slot;
+    let has_begun = |c: &Cluster| c.in_state(TaskState::Pending).iter().any(|t| t.slot == other);
+    assert!(!has_begun(&c));
     c.update(|_| {});
     c.run(5 * SECOND);
-    assert_eq!(c.running().len(), 0, "it is the turn of the other one");
+    assert!(has_begun(&c), "it is the turn of the other one");
 }
 
 #[test]
@@ -378,11 +371,11 @@ fn resumed_update_counts_finished_slots_without_monitoring_them() {
     c.run(25 * SECOND);
     c.agents.set_behaviour("v2", Behaviour::Slow);
     c.run(PLACED_DEADLINE + 60 * SECOND);
-    assert_eq!((c.update_state(), c.running().len()), (UpdateState::Paused, 3));
+    assert_eq!((c.update_state(), c.count_running("v2")), (UpdateState::Paused, 3));
     c.update(|_| {});
     c.run(SECOND);
     let last = c.in_state(TaskState::Preparing)[0].id;
-    let done = c.running()[0].clone();
+    let done = c.running().pop().unwrap().clone();
     c.fail(done.id);
     c.run(10 * SECOND);
     let preparing = c.in_state(TaskState::Preparing);

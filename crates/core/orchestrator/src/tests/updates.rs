@@ -6,7 +6,7 @@ use cluster_state::{Action, Key, Object};
 use types::container::{ConfigReference, ConfigTarget, FileTarget};
 use types::options::{ServiceOptions, Strategy};
 use types::service::{FailureAction, UpdateConfig, UpdateOrder, UpdateState};
-use types::task::{DISPLACED, RestartCondition, RestartPolicy, TaskStatus};
+use types::task::{RestartCondition, RestartPolicy};
 use types::{
     Annotations, Availability, Config, ConfigId, ConfigSpec, Meta, NodeState, ServiceMode,
     ServiceSpec, TaskState,
@@ -216,7 +216,7 @@ fn a_task_that_outlived_a_failed_update_returns_after_a_stop_and_a_start() {
     (spec.update, spec.rollback) = (Some(config), Some(config));
     spec.task.restart = restart(RestartCondition::None, 0);
     let mut c = Cluster::new(3, spec);
-    c.set_history_and_level(5, types::level::NEWEST);
+    c.set_history(5);
     c.agents.set_behaviour("gone", Behaviour::Missing);
     c.settle();
     c.update(to("gone"));
@@ -241,7 +241,7 @@ fn a_stop_and_a_start_during_a_paused_update_bring_back_the_old_tasks() {
         spec.update = Some(config);
         spec.task.restart = restart(RestartCondition::None, 0);
         let mut c = Cluster::new(3, spec);
-        c.set_history_and_level(history, types::level::NEWEST);
+        c.set_history(history);
         c.agents.set_behaviour("gone", Behaviour::Missing);
         c.settle();
         c.update(to("gone"));
@@ -393,7 +393,7 @@ fn a_node_that_takes_tasks_again_is_brought_up_to_date_and_nothing_else_is_touch
         c.agents.set_behaviour("v2", Behaviour::Missing);
         c.set_availability(0, Availability::Active);
         c.run(20 * SECOND);
-        all_run(&c, "v2", 2);
+        assert_eq!((c.count_running("v1"), c.count_running("v2")), (1, 2));
         assert_eq!(c.update_state(), UpdateState::Completed);
         let tried = c.created().len() - created;
         assert!((2..10).contains(&tried), "{tried} in 20 seconds");
@@ -417,10 +417,11 @@ fn nodes_that_take_tasks_again_are_brought_up_to_date_one_after_another() {
     c.agents.set_behaviour("v2", Behaviour::Slow);
     (0..2).for_each(|at| c.set_availability(at, Availability::Active));
     c.run(20 * SECOND);
-    assert_eq!((c.running().len(), c.leader.monitor.slots_in_flight_max), (2, 1));
+    let preparing = |c: &Cluster| c.in_state(TaskState::Preparing).len();
+    assert_eq!((preparing(&c), c.leader.monitor.slots_in_flight_max), (1, 1));
     c.now = c.now.plus(PLACED_DEADLINE);
     c.run(SECOND);
-    assert_eq!(c.running().len(), 1, "the second one waits no longer");
+    assert_eq!(preparing(&c), 2, "the second one waits no longer");
     assert_eq!(c.update_state(), UpdateState::Completed);
 }
 
@@ -430,6 +431,7 @@ fn update_waits_for_long_stop_grace_periods() {
     spec.update = update_config(1);
     let container = spec.task.container_mut().unwrap();
     container.stop_grace_period = Some(Duration::from_secs(1_800));
+    spec.task.placement.get_or_insert_default().max_replicas = 1;
     let mut c = Cluster::new(2, spec);
     c.leader.placer.tasks_per_node = Some(1);
     c.settle();
@@ -568,9 +570,13 @@ fn unschedulable_replica_does_not_block_update() {
         (FailureAction::Rollback, true),
         (FailureAction::Continue, false),
     ] {
-        let mut c = service(3, |u| u.failure_action = action);
+        let mut spec = replicated(3);
+        spec.update = Some(UpdateConfig { failure_action: action, ..update_config(1).unwrap() });
+        spec.task.placement.get_or_insert_default().max_replicas = 1;
+        let mut c = Cluster::new(3, spec);
         c.agents.timing.stop = SECOND;
         c.leader.placer.tasks_per_node = Some(1);
+        c.settle();
         c.update(|s| s.mode = ServiceMode::Replicated { replicas: 4 });
         c.run(20 * SECOND);
         assert_eq!(c.running().len(), 3);
@@ -646,9 +652,7 @@ fn a_progress_deadline_of_zero_waits_for_ever_and_one_that_passes_can_roll_back(
         s.options.progress_deadline = Some(Duration::from_secs(20));
     });
     c.run(Duration::from_secs(22));
-    assert_eq!(c.update_state(), UpdateState::RollbackStarted);
     assert!(c.update_message().contains("did not run within 20 seconds, it is preparing"));
-    c.run(20 * SECOND);
     assert_eq!(c.update_state(), UpdateState::RollbackCompleted);
     all_run(&c, "v1", 2);
 }
@@ -1021,13 +1025,7 @@ fn task_preempted_during_paused_update_keeps_its_spec() {
     assert_eq!(c.update_state(), UpdateState::Paused);
     let count = c.running().len();
     all_run(&c, "v1", count);
-    let healthy = c.running()[0].clone();
-    let status = TaskStatus {
-        err: format!("{DISPLACED}task x of service y (priority 70 over 0)").into(),
-        ..healthy.status.clone()
-    };
-    c.act(Action::Report { task: healthy.id, status: Box::new(status) });
-    c.act(Action::Desire { task: healthy.id, state: TaskState::Shutdown });
+    c.preempt(c.running()[0].id);
     c.run(20 * SECOND);
     all_run(&c, "v1", count);
 }

@@ -5,8 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster_state::{Guard, Step};
-use types::level::VOLUME_CLAIMS;
+use cluster_state::Step;
 use types::members::is_member;
 use types::{NodeId, NodeState, ServiceId, ServiceMode, Task};
 use volume_claims::production::DataInUse;
@@ -281,7 +280,7 @@ impl Cycle<'_> {
 
         let volumes = volume_claims::uses(self.view, task);
         if volumes.is_empty() {
-            return Some(self.without_claims());
+            return Some(Step::default());
         }
 
         // Reviews are cached, and a task that was made for a node ignores them. This check reads
@@ -306,16 +305,5 @@ impl Cycle<'_> {
             self.claimed.extend(claim_keys());
         }
         Some(step)
-    }
-
-    /// Guards an assignment that has no claim only because of the feature level. The level may be
-    /// raised between this plan and its proposal.
-    fn without_claims(&self) -> Step {
-        let mut step = Step::default();
-        if self.view.feature_level() < VOLUME_CLAIMS {
-            let version = self.view.cluster().map(|cluster| cluster.meta.version);
-            step.guards.extend(version.map(|version| Guard::Cluster { version }));
-        }
-        step
     }
 }

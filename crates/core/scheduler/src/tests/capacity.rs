@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster_state::Action;
 use types::capacity::{OVERCOMMIT_LABEL, SLOTS_LABEL};
-use types::{Cluster, ClusterSpec, TaskId, TaskState, level};
+use types::{Cluster, ClusterSpec, TaskId, TaskState};
 
 use crate::tests::fixtures::*;
 
@@ -21,9 +21,9 @@ fn first_rejection(world: &Scheduling, task: TaskId) -> String {
 }
 
 /// Returns a node with four processors, and six tasks that reserve one each.
-fn crowded_node(feature_level: u32) -> (Scheduling, Vec<TaskId>) {
+fn crowded_node() -> (Scheduling, Vec<TaskId>) {
     let mut world = Scheduling::with([node(1)]);
-    world.create(Cluster { feature_level, ..cluster(ClusterSpec::default()) });
+    world.create(cluster(ClusterSpec::default()));
     world.create(service(1, |spec| reserve(spec, CPU, GIB)));
     let tasks = world.pending(1, 6);
     world.settle();
@@ -32,7 +32,7 @@ fn crowded_node(feature_level: u32) -> (Scheduling, Vec<TaskId>) {
 
 #[test]
 fn raising_the_ratio_places_waiting_tasks_and_lowering_it_stops_placements() {
-    let (mut world, tasks) = crowded_node(level::OVERCOMMIT);
+    let (mut world, tasks) = crowded_node();
     assert_eq!(world.spread(&tasks)[&1], 4);
 
     set_overcommit(&mut world, "0.25");
@@ -43,13 +43,6 @@ fn raising_the_ratio_places_waiting_tasks_and_lowering_it_stops_placements() {
     world.report(tasks[0], TaskState::Failed);
     world.settle();
     assert_eq!(world.node_of(tasks[5]), None);
-}
-
-#[test]
-fn the_ratio_has_no_effect_while_an_earlier_manager_may_lead() {
-    let (mut world, tasks) = crowded_node(level::OVERCOMMIT - 1);
-    set_overcommit(&mut world, "1");
-    assert_eq!(world.spread(&tasks)[&1], 4);
 }
 
 #[test]

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use log_store::{Batch, Cursor};
 use prost::Message;
-use rpc::compat;
 use rpc::v1::log_keeper_client::LogKeeperClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -28,9 +27,6 @@ const PERIOD: Duration = Duration::from_secs(10);
 
 /// The period while a keeper lacks a link.
 const RETRY_PERIOD: Duration = Duration::from_secs(2);
-
-/// The period while the managers are of a release that keeps no logs.
-const UNSUPPORTED_PERIOD: Duration = Duration::from_secs(300);
 
 /// The keepers that answer; `None` while they are looked for, at first and after the last has
 /// failed.
@@ -147,12 +143,8 @@ impl Discovery {
         let mut links = self.publisher.subscribe();
         loop {
             let mut pause = PERIOD;
-            match self.ask(known.is_none()).await {
-                Some(Ok(retention)) => known = Some(retention),
-                Some(Err(status)) if compat::is_unknown_or_denied(&status) && known.is_none() => {
-                    pause = UNSUPPORTED_PERIOD;
-                }
-                Some(Err(_)) | None => {}
+            if let Some(Ok(retention)) = self.ask(known.is_none()).await {
+                known = Some(retention);
             }
 
             if let Some(pb::LogRetention { keepers, age_secs, .. }) = &known {

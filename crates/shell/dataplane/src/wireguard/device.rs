@@ -36,8 +36,7 @@ pub(super) struct DeviceConfig {
 }
 
 fn is_installed(program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
+    which::which(program).is_ok()
 }
 
 fn has_userspace() -> bool {
