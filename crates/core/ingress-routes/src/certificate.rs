@@ -56,24 +56,29 @@ pub fn inspect(pem: &[u8], host: &str) -> Result<Validity, String> {
 /// # Errors
 /// A sentence fragment that describes the defect.
 pub fn check_key(pem: &[u8]) -> Result<(), &'static str> {
+    const UNSUPPORTED: &str =
+        "holds an unsupported private key; use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519";
+
     let (leaf, key) = leaf_and_key(pem)?;
+    let parsed = X509Certificate::from_der(&leaf);
+    let is_supported = parsed.is_ok_and(|(_, parsed)| pki::can_sign_for(parsed.public_key()));
+
     let provider = rustls::crypto::aws_lc_rs::default_provider();
     match CertifiedKey::from_der(vec![leaf], key, &provider) {
-        Ok(_) => Ok(()),
+        Ok(_) if is_supported => Ok(()),
         Err(rustls::Error::InconsistentKeys(_)) => {
             Err("holds a private key that belongs to another certificate")
         }
-        Err(_) => Err(
-            "holds an unsupported private key; use RSA with 2048 to 4096 bits, P-256, P-384 or \
-             Ed25519",
-        ),
+        Ok(_) | Err(_) => Err(UNSUPPORTED),
     }
 }
 
 fn leaf_and_key(
     pem: &[u8],
 ) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), &'static str> {
-    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
+    let text = text::decode_lossy(pem);
+    let pem = text.as_bytes();
+
     let leaf = CertificateDer::from_pem_slice(pem).map_err(|_| "holds no PEM certificate")?;
     let key = PrivateKeyDer::from_pem_slice(pem);
     Ok((leaf, key.map_err(|_| "holds no unencrypted PEM private key")?))
@@ -108,5 +113,24 @@ mod tests {
         assert!(why(&saved, "a.test").contains("certificate for a.test"));
         assert!(why(&chain, "w.a.test").contains("private key"));
         assert!(why(&key, "w.a.test").contains("no PEM certificate"));
+    }
+
+    #[test]
+    fn a_certificate_that_powershell_has_saved_is_read() {
+        let made = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
+        let text = format!("\u{feff}{}{}", made.cert.pem(), made.signing_key.serialize_pem());
+        let saved: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+
+        assert!(inspect(&saved, "a.test").is_ok());
+        assert_eq!(check_key(&saved), Ok(()));
+    }
+
+    #[test]
+    fn a_key_that_not_every_proxy_can_load_is_refused() {
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).unwrap();
+        let certificate = rcgen::CertificateParams::default().self_signed(&key).unwrap();
+
+        let pem = certificate.pem() + &key.serialize_pem();
+        assert!(check_key(pem.as_bytes()).unwrap_err().contains("unsupported"));
     }
 }

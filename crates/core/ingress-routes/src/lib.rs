@@ -5,7 +5,6 @@
 
 mod cause;
 pub mod certificate;
-mod compat;
 pub mod console;
 pub mod header_name;
 mod matcher;
@@ -15,6 +14,7 @@ pub mod outlier;
 pub mod path;
 mod path_map;
 mod pattern;
+mod previous;
 pub mod proxy_protocol;
 mod readings;
 mod request;

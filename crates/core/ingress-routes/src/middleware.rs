@@ -190,7 +190,8 @@ fn networks(value: &str) -> Result<Vec<Network>> {
     if all.is_empty() { Err("name at least one address or network".to_owned()) } else { Ok(all) }
 }
 
-/// Reads a duration such as `500ms`, `1m30s` or `365d`. A bare number counts seconds.
+/// Reads a duration such as `500ms`, `1m30s` or `365d`. A bare number counts seconds. Like
+/// [`types::route::seconds`], it reads a stored form that no library has.
 fn duration(text: &str) -> Option<Duration> {
     let number = |digits: &str| digits.parse::<u32>().ok().map(u64::from);
     let days = || number(text.strip_suffix('d')?).map(|days| days * 24 * 60 * 60);
@@ -199,7 +200,7 @@ fn duration(text: &str) -> Option<Duration> {
     seconds.or_else(millis).or_else(|| types::route::seconds(text))
 }
 
-/// Reads a whole number with a unit up to `g`. The proxies of 0.5.0 understand no other size.
+/// Reads a whole number with a unit up to `g`. The last release reads no other stored size.
 fn size(text: &str) -> Result<u64> {
     let size = Size::parse(text.strip_prefix('+').unwrap_or(text));
     let bytes = size.filter(|size| size.unit() <= GIB).and_then(Size::whole_bytes);

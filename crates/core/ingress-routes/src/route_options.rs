@@ -1,4 +1,4 @@
-//! The parts of a route that release 0.3.0 does not know. [`crate::compat`] keeps them from it.
+//! The optional parts of a route, such as its scheme, its rule and its middleware.
 
 use std::collections::BTreeMap;
 

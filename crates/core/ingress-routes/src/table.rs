@@ -9,7 +9,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use types::route::middleware::{URL, value_of};
 
-use crate::compat::guarded;
 use crate::network;
 use crate::route_options::RouteOptions;
 use crate::server_url::{ClusterPorts, Url};
@@ -76,10 +75,10 @@ pub struct Entry {
     /// The thumbprint of the ACME account; empty if there is none.
     pub thumbprint: String,
     /// The routes.
-    #[serde(with = "guarded")]
+    #[serde(deserialize_with = "crate::previous::unwrap_routes")]
     pub routes: Vec<Route>,
-    /// Shared routes of stacks in maintenance, which serve only their allowed clients. They are
-    /// listed apart, because release 0.4.0 would give them a share of all requests.
+    /// Shared routes of stacks in maintenance, which serve only their allowed clients. They get no
+    /// share of the other requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reserved_routes: Vec<Route>,
     /// Certificates by host.
@@ -135,7 +134,7 @@ pub struct Route {
     /// The service that declares the route.
     #[serde(default)]
     pub owner: Owner,
-    /// What release 0.3.0 does not know.
+    /// Its scheme, rule and middleware.
     #[serde(default, skip_serializing_if = "RouteOptions::is_default")]
     pub options: RouteOptions,
 }
@@ -148,7 +147,7 @@ pub struct Owner {
     pub id: String,
     /// Its name.
     pub name: String,
-    /// Whether only admins control it. A leader of release 0.4.0 sets neither this nor `stack`.
+    /// Whether only admins control it.
     pub is_admins: bool,
     /// The deployers' stack that owns it.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -76,7 +76,9 @@ pub fn check_root(pem: &[u8], now: Timestamp) -> Result<(), RootError> {
     let end = time::from_asn1(&validity.not_after);
     let is_own_issuer = root.issuer().as_raw() == root.subject().as_raw();
 
-    let why = if !is_own_issuer || root.verify_signature(None).is_err() {
+    let why = if !crate::key_types::can_verify_with(root.public_key()) {
+        "its key is not RSA, P-256, P-384 or Ed25519"
+    } else if !is_own_issuer || root.verify_signature(None).is_err() {
         "it does not sign itself"
     } else if end < now {
         "it has expired"

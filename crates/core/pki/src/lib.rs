@@ -2,7 +2,7 @@
 //!
 //! The time, serial numbers, token secrets and jitter are arguments. The only exception is the
 //! randomness of private keys and ECDSA signatures, which callers must not choose: `rcgen` takes it
-//! from the operating system through `ring`.
+//! from the operating system through `aws-lc-rs`.
 //!
 //! The crate does no I/O and retains no private keys. A node's identity comes only from its
 //! certificate.
@@ -38,6 +38,7 @@ pub mod token;
 pub mod users;
 
 mod base36;
+mod key_types;
 mod pem;
 mod time;
 
@@ -45,6 +46,7 @@ pub use chain::{ChainError, NodeChain, RootBundle, RootBundleError, Usage};
 pub use csr::{Csr, CsrError, PrivateKeyPem};
 pub use identity::{Identity, IdentityError};
 pub use issuance::{RenewalRefused, renewal_role, token_role};
+pub use key_types::can_sign_for;
 pub use node_cert::{CertificateOrder, IssueError, Serial, issue};
 pub use renewal::{ClockProblem, renew_at, retry_delay, validity_problem};
 pub use root::{RootCa, RootError};

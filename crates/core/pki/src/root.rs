@@ -52,7 +52,7 @@ pub enum RootError {
     /// The key is unusable.
     #[error(
         "cannot load the root's private key: it must be an unencrypted key in PEM (ECDSA P-256 or \
-         P-384, or RSA of 2048 bits or more)"
+         P-384, or RSA with 2048 to 4096 bits)"
     )]
     Key,
     /// The certificate is unsuitable as a cluster's root.
@@ -102,6 +102,9 @@ impl RootCa {
         }
         if certificate.public_key().raw != key.subject_public_key_info() {
             return Err(RootError::KeyMismatch);
+        }
+        if !crate::can_sign_for(certificate.public_key()) {
+            return Err(RootError::Key);
         }
 
         let not_after = time::from_asn1(&certificate.validity().not_after);

@@ -33,7 +33,7 @@ use crate::token::root_digest;
 const RENEWALS_PER_STEP: usize = 50;
 
 /// The time for a node to report its new certificate, after which it is asked again in case it lost
-/// the response. Agents of 0.1.0 and Docker Engines report at least every 20 s.
+/// the response. Docker Engines report at least every 20 s.
 pub const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The phase of a rotation.

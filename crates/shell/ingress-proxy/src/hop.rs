@@ -44,7 +44,7 @@ pub(crate) const TICKET: &str = "swarm-hop-ticket";
 /// reach the task. With any other value, the task may have received it.
 pub(crate) const FAILURE: &str = "swarm-hop-failure";
 
-/// The response header with the code of a failure's [`Cause`]. Release 0.3.0 does not send it.
+/// The response header with the code of a failure's [`Cause`].
 pub(crate) const CAUSE: &str = "swarm-hop-cause";
 
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,8 +5,7 @@ use sha2::{Digest, Sha256};
 
 /// Hashes a value for use in a cookie. The result is the same on every node.
 fn token(text: &str) -> String {
-    let digest = Sha256::digest(text);
-    digest[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(text)[..8])
 }
 
 /// Returns the cookie that selects a task, as `NAME=VALUE`. Each route uses a different name.

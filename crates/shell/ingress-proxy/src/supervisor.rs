@@ -316,8 +316,12 @@ impl Supervisor {
             _ => {
                 let configure = configuration(desired, identity);
                 // The other proxies still serve their open connections, so they need the new table
-                // too.
-                for other in &others {
+                // too. One of another build may not know all protections in it, so it gets none
+                // while it accepts connections.
+                let may_configure = |other: &&String| {
+                    other.starts_with(&self.build) || !pid_file(&self.dir, other).exists()
+                };
+                for other in others.iter().filter(may_configure) {
                     let _it_may_just_end = call(&self.dir, other, &configure, &[]);
                 }
                 call(&self.dir, &name, &configure, &[])?.0.problems

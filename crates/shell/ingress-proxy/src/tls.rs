@@ -1,6 +1,5 @@
 //! TLS toward clients, and between proxies, which know each other by fingerprint.
 
-use std::fmt::Write;
 use std::sync::Arc;
 
 use ingress_routes::KeyedChain;
@@ -39,11 +38,7 @@ pub(crate) fn generate_identity() -> Result<KeyedChain, rcgen::Error> {
 }
 
 pub(crate) fn fingerprint(certificate: &[u8]) -> String {
-    let mut text = String::new();
-    for byte in Sha256::digest(certificate) {
-        let _infallible = write!(text, "{byte:02x}");
-    }
-    text
+    hex::encode(Sha256::digest(certificate))
 }
 
 pub(crate) fn fingerprint_of(identity: &KeyedChain) -> String {
@@ -52,7 +47,9 @@ pub(crate) fn fingerprint_of(identity: &KeyedChain) -> String {
 }
 
 fn load(pem: &KeyedChain) -> Result<Arc<SingleCertAndKey>, BoxError> {
-    let pem = pem.0.trim_start_matches('\u{feff}').as_bytes();
+    let text = text::decode_lossy(pem.0.as_bytes());
+    let pem = text.as_bytes();
+
     let invalid = |_| "it is not valid PEM";
     let chain: Result<_, _> = CertificateDer::pem_slice_iter(pem).collect();
     let key = PrivateKeyDer::from_pem_slice(pem).map_err(invalid)?;
@@ -71,23 +68,25 @@ pub(crate) fn sessions() -> Arc<ServerSessionMemoryCache> {
 
 /// The configurations that serve clients with one certificate.
 ///
-/// rustls insists on P-384 if both sides support it, which would cost most clients a second round
-/// trip. So a client gets that key exchange only if it prefers it. See decision 0800.
+/// rustls insists on the strongest key exchange that both sides support. A client sends its key
+/// share for the group that it prefers, so a stronger one would cost it a second round trip. Each
+/// configuration therefore lacks the groups that would outrank its own. See decision 0800.
 pub(crate) struct PublicConfigs {
-    with_p384: Arc<ServerConfig>,
-    without_p384: Arc<ServerConfig>,
+    post_quantum: Arc<ServerConfig>,
+    p384: Arc<ServerConfig>,
+    x25519_or_p256: Arc<ServerConfig>,
 }
 
 impl PublicConfigs {
     /// Selects the configuration for a client with these groups, in its order of preference.
     pub(crate) fn for_groups(&self, offered: &[NamedGroup]) -> Arc<ServerConfig> {
-        let supported = &self.with_p384.crypto_provider().kx_groups;
-        let is_supported = |group: &&NamedGroup| supported.iter().any(|own| own.name() == **group);
-
-        match offered.iter().find(is_supported) {
-            Some(NamedGroup::secp384r1) => self.with_p384.clone(),
-            _ => self.without_p384.clone(),
-        }
+        let preferred = offered.iter().find_map(|group| match group {
+            NamedGroup::X25519MLKEM768 => Some(&self.post_quantum),
+            NamedGroup::secp384r1 => Some(&self.p384),
+            NamedGroup::X25519 | NamedGroup::secp256r1 => Some(&self.x25519_or_p256),
+            _ => None,
+        });
+        preferred.unwrap_or(&self.x25519_or_p256).clone()
     }
 }
 
@@ -97,8 +96,11 @@ pub(crate) fn public(
     sessions: &Arc<ServerSessionMemoryCache>,
 ) -> Result<Arc<PublicConfigs>, BoxError> {
     let certificate = load(pem)?;
-    let build = |provider| -> Result<_, Error> {
-        let mut config = ServerConfig::builder_with_provider(provider)
+    let without = |stronger: &[NamedGroup]| -> Result<_, Error> {
+        let mut provider = Arc::unwrap_or_clone(provider());
+        provider.kx_groups.retain(|group| !stronger.contains(&group.name()));
+
+        let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(certificate.clone());
@@ -107,12 +109,10 @@ pub(crate) fn public(
         Ok(Arc::new(config))
     };
 
-    let mut without_p384 = Arc::unwrap_or_clone(provider());
-    without_p384.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
-
     Ok(Arc::new(PublicConfigs {
-        with_p384: build(provider())?,
-        without_p384: build(Arc::new(without_p384))?,
+        post_quantum: without(&[])?,
+        p384: without(&[NamedGroup::X25519MLKEM768])?,
+        x25519_or_p256: without(&[NamedGroup::X25519MLKEM768, NamedGroup::secp384r1])?,
     }))
 }
 

@@ -193,7 +193,6 @@ fn a_protected_wildcard_wins_by_priority_unless_it_is_another_deployers() {
     assert_eq!(routes.ask("https://a.test/open"), Ok(0));
     assert_eq!(routes.ask("https://a.test//x"), Ok(0));
 
-    // The last owner is how a leader of 0.4.0 describes any service.
     for (is_admins, stack, expected) in
         [(true, None, 1), (false, Some("shop"), 0), (false, None, 0)]
     {

@@ -87,18 +87,18 @@ fn user(text: &str) -> Result<(String, String)> {
 /// # Errors
 /// Completes a sentence that begins with the file's name. It quotes nothing, because the file may
 /// be an unrelated secret.
-pub fn read_users(content: &[u8]) -> Result<Vec<&str>> {
-    let text = std::str::from_utf8(content).map_err(|_| "is not text in UTF-8")?;
+pub fn read_users(content: &[u8]) -> Result<Vec<String>> {
+    let text = text::decode(content).map_err(|_| "is not text in UTF-8")?;
 
     let mut users = Vec::new();
-    for (index, line) in text.trim_start_matches('\u{feff}').lines().map(str::trim).enumerate() {
+    for (index, line) in text.lines().map(str::trim).enumerate() {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
         if line.contains([' ', ',']) || line.contains(char::is_control) || user(line).is_err() {
             return Err(format!("has an invalid user in line {}; {NO_USER}", index + 1));
         }
-        users.push(line);
+        users.push(line.to_owned());
     }
 
     if users.is_empty() { Err(format!("has no user; {NO_USER}")) } else { Ok(users) }

@@ -1,5 +1,5 @@
 //! Reads a route as a user writes it. The result has only spellings that every release knows, so
-//! older managers and proxies agree on its meaning.
+//! all managers and proxies agree on its meaning.
 
 use types::route::Route;
 use types::route::middleware::{USERS_SECRET, kind, value_of};

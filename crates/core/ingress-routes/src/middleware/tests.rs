@@ -149,7 +149,7 @@ proptest! {
         match auth::read_users(text.replace("HASH", HASH).as_bytes()) {
             Ok(users) => {
                 for user in users {
-                    prop_assert!(parse(&[("basic-auth".to_owned(), user.to_owned())]).is_ok());
+                    prop_assert!(parse(&[("basic-auth".to_owned(), user)]).is_ok());
                 }
             }
             Err(error) => prop_assert!(!error.contains("zq") && !error.contains(HASH)),

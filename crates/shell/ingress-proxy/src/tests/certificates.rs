@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ingress_routes::{Entry, KeyedChain, Route, Table, Target};
-use rustls::NamedGroup::{X25519, secp256r1, secp384r1};
+use rustls::NamedGroup::{X25519, X25519MLKEM768, secp256r1, secp384r1};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};
@@ -71,7 +71,10 @@ fn visitor(
 
 #[tokio::test]
 async fn a_visitor_gets_its_preferred_key_exchange_without_a_second_hello() {
-    let offers: [&[NamedGroup]; 4] = [
+    let offers: [&[NamedGroup]; 7] = [
+        &[X25519MLKEM768, X25519, secp256r1, secp384r1],
+        &[X25519, secp256r1, secp384r1, X25519MLKEM768],
+        &[secp384r1, X25519MLKEM768],
         &[X25519, secp256r1, secp384r1],
         &[secp256r1, secp384r1],
         &[secp384r1, X25519],
@@ -81,6 +84,11 @@ async fn a_visitor_gets_its_preferred_key_exchange_without_a_second_hello() {
 
     for version in [&TLS13, &TLS12] {
         for groups in offers {
+            // TLS 1.2 has no post-quantum key exchange.
+            if *version == TLS12 && groups[0] == X25519MLKEM768 {
+                continue;
+            }
+
             let stream = TcpStream::connect((pair.entry.addresses.public, HTTPS)).await.unwrap();
             let visitor = visitor(&pair.certificate, version, groups);
             let secured = visitor.connect("proxy".try_into().unwrap(), stream).await.unwrap();
