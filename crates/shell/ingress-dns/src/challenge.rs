@@ -4,14 +4,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use hickory_proto::op::{OpCode, ResponseCode};
+use hickory_proto::rr::RecordType;
 use ingress_entry::records::{NameRecords, RecordChange};
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
 use crate::error::{Error, Result, printable};
-use crate::exchange::{over_udp_or_tcp, request};
-use crate::message::{CNAME, NAME_ERROR, NO_ERROR, QUERY, RECURSIVE_QUERY, TXT};
+use crate::exchange::over_udp_or_tcp;
+use crate::message::{encode, request};
 
 const ALIASES_MAX: usize = 8;
 const NAME_SERVERS_MAX: usize = 13;
@@ -126,13 +128,27 @@ impl Target {
     }
 }
 
+/// Whether a server may ask other servers for the answer.
+#[derive(PartialEq, Eq)]
+enum Recursion {
+    Desired,
+    Off,
+}
+
 /// Asks one server. Returns `None` if it does not answer, or will not say.
-async fn ask(server: SocketAddr, flags: u16, name: &str, kind: u16) -> Option<NameRecords> {
-    let query = request(flags, name, kind).ok()?;
-    let response = over_udp_or_tcp(server, &query).await.ok()?;
+async fn ask(
+    server: SocketAddr,
+    recursion: Recursion,
+    name: &str,
+    kind: RecordType,
+) -> Option<NameRecords> {
+    let mut query = request(OpCode::Query, name, kind).ok()?;
+    query.metadata.recursion_desired = recursion == Recursion::Desired;
+    let response = over_udp_or_tcp(server, &encode(&query).ok()?).await.ok()?;
+
     let mut found = NameRecords::default();
     response.collect(name, &mut found);
-    matches!(response.code(), NO_ERROR | NAME_ERROR).then_some(found)
+    matches!(response.code(), ResponseCode::NoError | ResponseCode::NXDomain).then_some(found)
 }
 
 /// Returns whether a name server has a value, or `None` if none of its addresses answers.
@@ -142,7 +158,7 @@ async fn has_value(server: &str, name: &str, value: &str) -> Option<bool> {
         Err(_) => lookup_host((server, 53)).await.ok()?.collect(),
     };
     for address in addresses {
-        if let Some(found) = ask(address, QUERY, name, TXT).await {
+        if let Some(found) = ask(address, Recursion::Off, name, RecordType::TXT).await {
             return Some(found.texts.contains(value));
         }
     }
@@ -153,7 +169,7 @@ async fn has_value(server: &str, name: &str, value: &str) -> Option<bool> {
 async fn resolve_alias(name: &str) -> Result<Option<String>> {
     let settings = tokio::fs::read_to_string("/etc/resolv.conf").await;
     for resolver in resolvers(&settings.unwrap_or_default()) {
-        if let Some(found) = ask(resolver, RECURSIVE_QUERY, name, CNAME).await {
+        if let Some(found) = ask(resolver, Recursion::Desired, name, RecordType::CNAME).await {
             return Ok(found.alias);
         }
     }

@@ -4,37 +4,24 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, ToSocketAddrs, UdpSocket};
 use tokio::time::timeout;
 
-use crate::error::Result;
-use crate::message::{Request, Response};
+use crate::message::Response;
 
 const TCP_TIMEOUT: Duration = Duration::from_secs(5);
 const UDP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Begins a message with a random ID.
-pub(crate) fn request(flags: u16, name: &str, kind: u16) -> Result<Request> {
-    let mut id = [0; 2];
-    // Without randomness, the source port still makes the answer hard to forge.
-    let _is_random = SystemRandom::new().fill(&mut id);
-    Request::new(u16::from_be_bytes(id), flags, name, kind)
-}
-
-fn parse(bytes: Vec<u8>, request: &Request) -> io::Result<Response> {
+fn parse(bytes: Vec<u8>, request: &[u8]) -> io::Result<Response> {
     Response::parse(bytes, request).ok_or_else(|| io::Error::other("the answer is not valid DNS"))
 }
 
-pub(crate) async fn over_tcp(
-    server: impl ToSocketAddrs,
-    request: &Request,
-) -> io::Result<Response> {
+pub(crate) async fn over_tcp(server: impl ToSocketAddrs, request: &[u8]) -> io::Result<Response> {
     let exchange = async {
         let mut stream = TcpStream::connect(server).await?;
-        let length = u16::try_from(request.0.len()).map_err(io::Error::other)?;
-        let framed = [&length.to_be_bytes()[..], &request.0[..]].concat();
+        let length = u16::try_from(request.len()).map_err(io::Error::other)?;
+        let framed = [&length.to_be_bytes()[..], request].concat();
         stream.write_all(&framed).await?;
         let mut bytes = vec![0; stream.read_u16().await?.into()];
         stream.read_exact(&mut bytes).await?;
@@ -44,7 +31,7 @@ pub(crate) async fn over_tcp(
 }
 
 /// Tries UDP first, because some home routers answer nothing else.
-pub(crate) async fn over_udp_or_tcp(server: SocketAddr, request: &Request) -> io::Result<Response> {
+pub(crate) async fn over_udp_or_tcp(server: SocketAddr, request: &[u8]) -> io::Result<Response> {
     let exchange = async {
         let any = match server {
             SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
@@ -52,7 +39,7 @@ pub(crate) async fn over_udp_or_tcp(server: SocketAddr, request: &Request) -> io
         };
         let socket = UdpSocket::bind(any).await?;
         socket.connect(server).await?;
-        socket.send(&request.0).await?;
+        socket.send(request).await?;
         let mut bytes = vec![0; 4_096];
         let length = socket.recv(&mut bytes).await?;
         bytes.truncate(length);

@@ -1,24 +1,19 @@
 //! Dynamic updates (RFC 2136) at a zone's primary name server.
 
-use std::net::IpAddr;
 use std::time::SystemTime;
 
+use hickory_proto::op::{Message, OpCode, ResponseCode, UpdateMessage};
+use hickory_proto::rr::RecordType::{self, A, AAAA, ANY, CNAME, NS, SOA, TXT};
+use hickory_proto::rr::{DNSClass, RData, Record, rdata};
 use ingress_entry::records::{NameRecords, RecordChange, TTL};
 
 use crate::error::{Error, Result};
-use crate::exchange::{over_tcp, request};
-use crate::message::{
-    A, AAAA, ANY, CLASS_IN, CLASS_NONE, CNAME, NAME_ERROR, NO_ERROR, NS, QUERY, Request, Response,
-    SOA, Section, TSIG, TXT, UPDATE, encode_name, encode_text,
-};
+use crate::exchange::over_tcp;
+use crate::message::{Response, encode, parse_name, request};
 use crate::tsig::Key;
 
-const PREREQUISITES: Section = Section::Answer;
-const CHANGES: Section = Section::Authority;
-
-const REFUSED: u16 = 5;
-const NOT_AUTHORITATIVE: u16 = 9;
-const NOT_IN_ZONE: u16 = 10;
+/// The size of the strings of which a TXT record consists.
+const TEXT_PART_BYTES_MAX: usize = 255;
 
 pub(crate) struct Rfc2136 {
     pub(crate) zone: String,
@@ -28,47 +23,48 @@ pub(crate) struct Rfc2136 {
 
 impl Rfc2136 {
     /// Sends a signed message about a name. The response says that it exists, or that it does not.
-    async fn send(&self, mut message: Request, name: &str) -> Result<Response> {
+    async fn send(&self, mut message: Message, name: &str) -> Result<Response> {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let signature = self.key.sign(&mut message, now.as_secs())?;
 
         let server = self.server.as_str();
         let zone = &self.zone;
-        let response = over_tcp(server, &message).await.map_err(|error| {
+        let response = over_tcp(server, &encode(&message)?).await.map_err(|error| {
             Error::of_zone(format!("no answer from the name server {server}: {error}"))
         })?;
 
         let verified = self.key.verify(&response, &signature);
-        let is_signed = response.records.last().is_some_and(|record| record.kind == TSIG);
+        let is_signed = response.message.signature.is_some();
         if is_signed && let Err(error) = verified {
             return Err(error);
         }
 
         match response.code() {
-            NO_ERROR | NAME_ERROR => verified.map(|()| response),
-            REFUSED => Err(Error::of_name(format!(
+            ResponseCode::NoError | ResponseCode::NXDomain => verified.map(|()| response),
+            ResponseCode::Refused => Err(Error::of_name(format!(
                 "the name server refuses the request for {name}; allow the key to update it"
             ))
             .denied()),
-            NOT_AUTHORITATIVE | NOT_IN_ZONE => {
+            ResponseCode::NotAuth | ResponseCode::NotZone => {
                 Err(Error::of_zone(format!("{server} has no zone {zone} that the key may update"))
                     .denied())
             }
             code => Err(Error::of_zone(format!(
-                "the name server {server} failed with response code {code}"
+                "the name server {server} failed with response code {}",
+                u16::from(code)
             ))),
         }
     }
 
-    async fn query(&self, name: &str, kind: u16) -> Result<Response> {
-        self.send(request(QUERY, name, kind)?, name).await
+    async fn query(&self, name: &str, kind: RecordType) -> Result<Response> {
+        self.send(request(OpCode::Query, name, kind)?, name).await
     }
 
     /// A query cannot tell a name's own records from those of a wildcard, but a prerequisite can.
     async fn exists(&self, name: &str) -> Result<bool> {
-        let mut update = request(UPDATE, &self.zone, SOA)?;
-        update.add(PREREQUISITES, name, (ANY, ANY, 0), &[])?;
-        Ok(self.send(update, name).await?.code() == NO_ERROR)
+        let mut update = request(OpCode::Update, &self.zone, SOA)?;
+        update.add_pre_requisite(all_of_type(name, ANY)?);
+        Ok(self.send(update, name).await?.code() == ResponseCode::NoError)
     }
 
     pub(crate) async fn read(&self, name: &str) -> Result<NameRecords> {
@@ -86,31 +82,9 @@ impl Rfc2136 {
 
     /// The server applies all parts of one update, or none.
     pub(crate) async fn apply(&self, changes: &[RecordChange]) -> Result<()> {
-        let mut update = request(UPDATE, &self.zone, SOA)?;
+        let mut update = request(OpCode::Update, &self.zone, SOA)?;
         for change in changes {
-            match change {
-                RecordChange::SetAddresses(name, addresses) => {
-                    for kind in [CNAME, A, AAAA] {
-                        update.add(CHANGES, name, (kind, ANY, 0), &[])?;
-                    }
-                    for address in addresses {
-                        let (kind, data) = match address {
-                            IpAddr::V4(v4) => (A, v4.octets().to_vec()),
-                            IpAddr::V6(v6) => (AAAA, v6.octets().to_vec()),
-                        };
-                        update.add(CHANGES, name, (kind, CLASS_IN, TTL), &data)?;
-                    }
-                }
-                RecordChange::AddText(name, text) => {
-                    update.add(CHANGES, name, (TXT, CLASS_IN, TTL), &encode_text(text))?;
-                }
-                RecordChange::RemoveText(name, text) => {
-                    update.add(CHANGES, name, (TXT, CLASS_NONE, 0), &encode_text(text))?;
-                }
-                RecordChange::AddAlias(name, target) => {
-                    update.add(CHANGES, name, (CNAME, CLASS_IN, TTL), &encode_name(target)?)?;
-                }
-            }
+            update.add_updates(records_for(change)?);
         }
 
         let names: Vec<_> = changes.iter().map(RecordChange::name).collect();
@@ -129,4 +103,41 @@ impl Rfc2136 {
         }
         Ok(servers)
     }
+}
+
+/// Returns the records that make a change in the update section (RFC 2136, section 2.5).
+fn records_for(change: &RecordChange) -> Result<Vec<Record>> {
+    let name = change.name();
+    let owner = parse_name(name)?;
+    let addition = |data| Record::from_rdata(owner.clone(), TTL, data);
+
+    Ok(match change {
+        RecordChange::SetAddresses(_, addresses) => {
+            let deletions = [CNAME, A, AAAA].into_iter().map(|kind| all_of_type(name, kind));
+            let additions = addresses.iter().map(|address| Ok(addition(RData::from(*address))));
+            deletions.chain(additions).collect::<Result<_>>()?
+        }
+        RecordChange::AddText(_, text) => vec![addition(text_data(text)?)],
+        RecordChange::RemoveText(_, text) => {
+            let mut deletion = Record::from_rdata(owner.clone(), 0, text_data(text)?);
+            deletion.dns_class = DNSClass::NONE;
+            vec![deletion]
+        }
+        RecordChange::AddAlias(_, target) => {
+            vec![addition(RData::CNAME(rdata::CNAME(parse_name(target)?)))]
+        }
+    })
+}
+
+/// Stands for a name's records of a type. As a change it deletes them, and as a prerequisite it
+/// requires that one exists.
+fn all_of_type(name: &str, kind: RecordType) -> Result<Record> {
+    let mut record = Record::update0(parse_name(name)?, 0, kind);
+    record.dns_class = DNSClass::ANY;
+    Ok(record)
+}
+
+fn text_data(text: &str) -> Result<RData> {
+    let parts = text.as_bytes().chunks(TEXT_PART_BYTES_MAX);
+    rdata::TXT::try_new(parts).map(RData::TXT).map_err(|error| Error::of_name(error.to_string()))
 }
