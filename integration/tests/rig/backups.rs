@@ -2,6 +2,7 @@
 
 mod assurance;
 mod copies;
+mod defaults;
 mod earlier_releases;
 mod full_disk;
 mod parked;

@@ -1,6 +1,7 @@
 //! `backup …`: backup targets, backups and operations.
 
 pub(crate) mod create;
+mod defaults;
 mod drill;
 mod kit;
 pub(super) mod restore;

@@ -27,7 +27,7 @@ pub(super) fn record(
     let state = draft.state();
     let old = diff.old.as_ref().and_then(|service| digest(&service.spec));
     let new = diff.new.as_ref().and_then(|service| digest(&service.spec));
-    if old == new || state.feature_level() < types::level::UNDELETE {
+    if old == new {
         return Ok(());
     }
     let Some(stored) = state.stack(stack) else { return Ok(()) };

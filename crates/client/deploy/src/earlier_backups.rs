@@ -18,7 +18,7 @@ use types::claim::is_volume_name;
 use types::generation::is_same_claim;
 use types::image_volume;
 use types::message::NO_REPOSITORY;
-use wire::swarm::v1::{BackupSnapshot, OperationStatus};
+use wire::swarm::v1::{BackupSnapshot, ListTargetsRequest, OperationStatus};
 
 use crate::plan::{Plan, container};
 use crate::volumes::Volumes;
@@ -39,7 +39,7 @@ pub(crate) struct NewVolume {
 impl Plan {
     /// Returns the volumes with backups that the deploy would create.
     pub(crate) async fn find_new_data(&self, client: &Client) -> Vec<NewVolume> {
-        let mut volumes = self.mounts_with_backups();
+        let mut volumes = self.mounts_with_backups(self.default_target(client).await.as_deref());
         volumes.extend(self.image_volumes_on_target(client).await);
         if volumes.is_empty() {
             return Vec::new();
@@ -55,12 +55,27 @@ impl Plan {
         volumes.into_iter().filter(|volume| existing.copies(&volume.name).is_empty()).collect()
     }
 
-    fn mounts_with_backups(&self) -> BTreeSet<NewVolume> {
+    /// Returns the target of the volumes that name none. A deployer may not ask for it.
+    async fn default_target(&self, client: &Client) -> Option<String> {
+        if !self.stack.has_places() {
+            return None;
+        }
+
+        let listed = client.backups().list_targets(ListTargetsRequest {}).await.ok()?;
+        let mut targets = listed.into_inner().targets.into_iter();
+        targets.find(|target| target.default_since_ns > 0).map(|target| target.name)
+    }
+
+    fn mounts_with_backups(&self, default_target: Option<&str>) -> BTreeSet<NewVolume> {
         let containers = self.stack.services.iter().filter_map(|service| container(&service.spec));
         let mounts = containers.flat_map(|container| &container.mounts);
 
         let with_backups = mounts.filter_map(|mount| {
-            let target = mount.volume_options.as_ref()?.labels.get(TARGET)?.trim();
+            let target = match mount.volume_options.as_ref()?.labels.get(TARGET) {
+                Some(named) => named.trim(),
+                None if mount.readonly => return None,
+                None => default_target?,
+            };
             // A name with a template stands for several volumes.
             let is_searchable = !target.is_empty() && is_volume_name(&mount.source);
             is_searchable

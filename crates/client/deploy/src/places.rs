@@ -11,7 +11,6 @@ use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
 use manager_client::out;
 use types::claim::{COPIES_LABEL, Copies, FIRST_NODE_LABEL, PIN_LABEL};
-use types::level::SINGLE_COPIES;
 use wire::api::{Mount, ServiceSpec};
 use wire::swarm::v1::CheckChangesResponse;
 use wire::swarm::v1::proposed_change::Change;
@@ -21,20 +20,32 @@ use crate::plan::{Plan, container};
 impl Plan {
     /// Decides the form of each mount, now that the deployed services are known.
     pub(crate) fn place(&mut self) -> Result<()> {
-        self.stack.check_coverage(self.level).map_err(|error| with_hint(&error))?;
+        self.stack.check_coverage().map_err(|error| with_hint(&error))?;
 
         let deployed: Vec<_> = self.services.values().flat_map(|s| &s.spec).collect();
-        let placed = self.stack.place(&deployed, self.level);
-        for warning in placed.map_err(|error| with_hint(&error))? {
+        for warning in self.stack.place(&deployed).map_err(|error| with_hint(&error))? {
             out::note(&format!("warning: {warning}"));
         }
-        Ok(())
+        self.stack.check_backups().map_err(|error| with_hint(&error))
+    }
+
+    /// Keeps default backups off the data that has no label to say so. This replaces no task.
+    pub(crate) fn label_backup_exclusions(
+        &self,
+        service: &compose::Service,
+        spec: &mut ServiceSpec,
+    ) {
+        if let Some(paths) = self.stack.backup_exclusions(service) {
+            let labels = &mut spec.annotations.get_or_insert_default().labels;
+            let list = labels.entry(types::backup::EXCLUDE_LABEL.to_owned()).or_default();
+            *list = if list.is_empty() { paths } else { format!("{list},{paths}") };
+        }
     }
 
     /// Lets the leader check the plan, and remembers the nodes that it chooses for new groups.
     pub(crate) async fn ask_leader(&mut self, client: &Client) -> Result<CheckChangesResponse> {
         let mut changes = self.changes()?;
-        if self.level < SINGLE_COPIES || !self.stack.has_places() {
+        if !self.stack.has_places() {
             return check(client, changes).await;
         }
 

@@ -1,10 +1,10 @@
 //! Finds what a change does to the data of a service.
 
 use cluster_state::{Record, State};
-use types::container::Mount;
+use types::container::{Mount, MountKind};
 use types::{ServiceSpec, image_volume};
-use volume_claims::ImageData;
 use volume_claims::continuity::{holds_data, is_same_data, mount_at, mounts_data, mounts_of};
+use volume_claims::{ImageData, default_backups};
 
 use super::{Data, Effect, Protection, ServiceChange};
 
@@ -42,18 +42,39 @@ pub(super) fn unprotected(after: &State, change: &ServiceChange<'_>) -> Vec<Effe
     for mount in data_mounts(change.old) {
         let is_same_place =
             |other: &&Mount| other.source == mount.source || is_same_data(mount, other);
+        let remaining: Vec<_> = mounts_after(after, change).filter(is_same_place).collect();
 
-        for protection in Protection::ALL.into_iter().filter(|kind| kind.covers(mount)) {
-            let mut remaining = mounts_after(after, change).filter(is_same_place).peekable();
-            // Data that nobody mounts needs no rules for its tasks, but it still loses its backups.
-            let is_needed = remaining.peek().is_some() || protection == Protection::Backups;
-            if is_needed && !remaining.any(|other| protection.covers(other)) {
+        for protection in Protection::ALL {
+            let is_kept = remaining.iter().any(|other| protection.covers(other));
+            let has_ended = match protection {
+                Protection::Backups => !is_kept && loses_backups(after, mount, &remaining),
+                // Data that nobody mounts needs no rules for its tasks.
+                _ => !is_kept && protection.covers(mount) && !remaining.is_empty(),
+            };
+            if has_ended {
                 effects.push(Effect::ProtectionEnded(Data::of(mount), protection));
             }
         }
     }
 
     effects
+}
+
+/// Whether the data of a mount had backups, and gets none through the `remaining` mounts, which ask
+/// for none.
+fn loses_backups(after: &State, mount: &Mount, remaining: &[&Mount]) -> bool {
+    let takes_default = |mount: &Mount| {
+        default_backups::target(after).is_some()
+            && default_backups::is_left_open(mount)
+            && volume_claims::is_claimable(mount)
+            && mount.kind == MountKind::Volume
+    };
+    let is_declined = remaining.iter().any(|other| default_backups::declines(other));
+
+    if Protection::Backups.covers(mount) {
+        return is_declined || !remaining.iter().any(|other| takes_default(other));
+    }
+    is_declined && takes_default(mount) && after.claims_of(&mount.source).next().is_some()
 }
 
 /// Returns the image volumes with files that stay in use, but are no longer backed up.
@@ -69,7 +90,7 @@ pub(super) fn unprotected_images(
         else {
             continue;
         };
-        if old.holds_files && old.backup_mount().is_some() && new.backup_mount().is_none() {
+        if old.holds_files && old.has_backups(before) && !new.has_backups(after) {
             let data = Data::whole_volume(&claim.volume);
             effects.push(Effect::ProtectionEnded(data, Protection::Backups));
         }

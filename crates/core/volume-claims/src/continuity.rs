@@ -18,7 +18,6 @@ use types::container::Mount;
 use types::network_identity::{self, Setting};
 use types::{ServiceSpec, image_volume};
 
-pub(crate) use self::data::project_path;
 pub use self::data::{
     Place, holds_data, is_same_data, mount_at, mounts_data, mounts_of, node_path, writes,
     written_mounts, written_places,
@@ -46,7 +45,7 @@ impl Author<'_> {
 
 /// Returns whether a service of `compose up` gets a spec from another deploy command. An
 /// edit of the stored spec would keep the label.
-pub(crate) fn drops_image_label(current: &ServiceSpec, wanted: &ServiceSpec) -> bool {
+fn drops_image_label(current: &ServiceSpec, wanted: &ServiceSpec) -> bool {
     let container = wanted.task.container();
     current.task.container().is_some_and(image_volume::are_kept_by)
         && container.is_some_and(|container| !container.labels.contains_key(image_volume::LABEL))

@@ -22,7 +22,6 @@ mod tests;
 
 use cluster_state::State;
 use types::generation::{CopyRecord, CopyRecords, Generation};
-use types::level::COPY_GENERATIONS;
 use types::{Claim, Inventory, Node, NodeId};
 
 pub use self::keeper::GenerationKeeper;
@@ -80,10 +79,6 @@ impl Obstacle {
 
 /// Returns the generation that makes a claim supersede all other copies.
 pub fn next_generation(view: &State, claim: &Claim, data: Data) -> Generation {
-    if view.feature_level() < COPY_GENERATIONS {
-        return Generation::default();
-    }
-
     let highest_known = match newer_copy(view, claim) {
         Some(newer) => newer.record.generation,
         None => claim.generation.number,
@@ -169,8 +164,7 @@ pub fn start_obstacle(
     }
 
     // A task that may fail over to an empty volume waits only for the keeper to update its claim.
-    let has_keeper = view.feature_level() >= COPY_GENERATIONS;
-    (has_keeper && matches!(found, Obstacle::Superseded(_))).then_some(found)
+    matches!(found, Obstacle::Superseded(_)).then_some(found)
 }
 
 /// Returns the records that a node must store for these claims, given those that it has.
@@ -185,7 +179,7 @@ pub fn record_updates<'a>(
         let key = (claim.volume.clone(), claim.slot);
         let generation = claim.generation.number;
         let is_current = claim.node == node;
-        let resumed_in = if is_current { resumed::epoch_to_record(view, claim) } else { 0 };
+        let resumed_in = if is_current { resumed::epoch_to_record(claim) } else { 0 };
 
         let is_due = match stored.get(&key) {
             // A copy that was never claimed has no generation.
@@ -274,7 +268,7 @@ pub fn is_report_due(view: &State, node: NodeId) -> bool {
     description.is_some_and(|description| description.reports_volumes())
 }
 
-/// Whether a report is older than the last recovery, or than the feature level that has records.
+/// Whether a report is older than the last recovery, or was stored without an epoch.
 fn is_stale(view: &State, inventory: &Inventory) -> bool {
     inventory.generations.epoch != view.epoch()
 }

@@ -59,6 +59,23 @@ pub fn has_image_volumes(view: &State, spec: &ServiceSpec) -> bool {
     view.claims_with_prefix(&prefix).any(|claim| is_mounted(spec, &claim.volume))
 }
 
+/// Returns the image volumes of a spec in which a node has found files, once for each such node.
+pub fn filled_image_volumes<'a>(view: &'a State, spec: &ServiceSpec) -> Vec<&'a String> {
+    if !are_kept(spec) {
+        return Vec::new();
+    }
+
+    let prefix = image_volume::service_prefix(&spec.annotations.name);
+    let mut volumes = Vec::new();
+    for inventory in view.inventories().iter() {
+        let from_prefix = inventory.local.range(prefix.clone()..);
+        let own = from_prefix.take_while(|name| name.starts_with(&prefix));
+        volumes
+            .extend(own.filter(|name| !inventory.empty.contains(*name) && is_mounted(spec, name)));
+    }
+    volumes
+}
+
 /// Whether a name is that of an image volume, and no mount of the spec takes its place.
 pub(crate) fn is_mounted(spec: &ServiceSpec, volume: &str) -> bool {
     let mut mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);

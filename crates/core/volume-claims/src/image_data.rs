@@ -13,6 +13,7 @@ use types::replication::project::Coverage;
 use types::{Claim, ServiceSpec, host_path};
 
 use crate::continuity::{Protection, written_mounts};
+use crate::default_backups;
 use crate::image::{has_no_files, is_mounted};
 
 /// A claimed volume that only the image of a deployed service declares.
@@ -47,14 +48,22 @@ impl<'a> ImageData<'a> {
     }
 
     /// Whether the files are lasting data, which a task must not start without. That holds if they
-    /// are backed up, are replicated, or lie in a pinned mount.
+    /// are replicated or lie in a pinned mount, or if a file asks for their backups.
     pub fn is_protected(&self) -> bool {
         self.outer.is_some_and(|mount| Protection::Pinning.covers(mount))
             || self.is_replicated
             || self.backup_mount().is_some()
     }
 
-    /// Returns a mount with the labels under which the volume is backed up, if it is.
+    /// Whether the volume is backed up, on request or by default.
+    pub fn has_backups(&self, view: &State) -> bool {
+        self.backup_mount().is_some()
+            || (default_backups::target(view).is_some()
+                && default_backups::apply_to(self.spec)
+                && default_backups::are_wanted_for_image(self))
+    }
+
+    /// Returns a mount with the labels that ask for backups of the volume, if any do.
     pub fn backup_mount(&self) -> Option<Mount> {
         if self.declines_backup() {
             return None;

@@ -60,10 +60,6 @@ impl ClaimKeeper {
                 });
                 self.services.extend(stateful.map(|service| service.id));
             }
-            Change::Cluster(diff) => {
-                let level = diff.old.as_ref().map(|old| old.feature_level);
-                self.is_all_stale |= level != Some(diff.latest().feature_level);
-            }
             Change::Inventory(diff) => {
                 self.reporters.insert(diff.latest().id);
             }

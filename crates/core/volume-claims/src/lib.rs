@@ -15,6 +15,7 @@
 //! - [`next_generation`], [`obstacle`], [`GenerationKeeper`]: which copy is the current one.
 //! - [`writers`]: which image has last written the data of a service.
 //! - [`continuity`]: the mounts and the protection that a service keeps when its spec changes.
+//! - [`default_backups`]: the data that a target backs up without being asked.
 //! - [`applications`], [`co_writers`]: where the rules for databases do not apply.
 //!
 //! Nothing here copies or deletes data.
@@ -23,10 +24,10 @@ pub mod applications;
 mod assignment;
 mod binding;
 pub mod co_writers;
-mod compat;
 pub mod continuity;
 mod copies;
 pub mod databases;
+pub mod default_backups;
 mod fence;
 mod generations;
 mod groups;
@@ -57,12 +58,14 @@ pub use generations::{
     reopened_claims, start_obstacle, superseding_node,
 };
 pub use groups::{Group, Groups, single_namespace};
-pub use image::{has_image_volumes, is_awaited, may_have_claims, needs_first_claim};
+pub use image::{
+    filled_image_volumes, has_image_volumes, is_awaited, may_have_claims, needs_first_claim,
+};
 pub use image_data::{ImageData, project_backup};
 pub use keeper::ClaimKeeper;
 pub use mounts::{
-    VolumeUse, follows_data, has_claims, has_single_copy, is_exclusive, named_volumes,
-    needs_review, uses, uses_under,
+    VolumeUse, follows_data, has_claims, has_single_copy, is_claimable, is_exclusive,
+    named_volumes, needs_review, uses, uses_under,
 };
 pub use replicated::{awaits_precopy, is_recovered, recovered_mounts};
 pub use unpinned::{earlier_writers, unpinned_mounts, unpinned_paths};

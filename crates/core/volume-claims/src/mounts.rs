@@ -8,7 +8,6 @@ use cluster_state::State;
 use template::spec::{TemplateContext, expand_text};
 use types::claim::{Copies, EXCLUSIVE_LABEL, EXTERNAL_LABEL, PIN_LABEL, is_volume_name};
 use types::container::{Mount, MountKind};
-use types::level::VOLUME_CLAIMS;
 use types::members::is_member;
 use types::node::Platform;
 use types::{ServiceMode, ServiceSpec, Task};
@@ -94,7 +93,8 @@ pub(crate) fn has_driver(mount: &Mount) -> bool {
     })
 }
 
-pub(crate) fn is_claimable(mount: &Mount) -> bool {
+/// Whether the options and labels of a volume mount allow a claim.
+pub fn is_claimable(mount: &Mount) -> bool {
     match (mount.volume_flag(PIN_LABEL), mount.copies()) {
         (Some(false), _) | (_, Some(Copies::Shared)) => false,
         (Some(true), _) | (_, Some(Copies::One | Copies::PerNode)) => true,
@@ -104,7 +104,7 @@ pub(crate) fn is_claimable(mount: &Mount) -> bool {
 
 /// The named volumes of a task, under the number of replicas that its service has now.
 pub fn uses<'a>(view: &State, task: &'a Task) -> Vec<VolumeUse<'a>> {
-    if !needs_review(task) || view.feature_level() < VOLUME_CLAIMS {
+    if !needs_review(task) {
         return Vec::new();
     }
 

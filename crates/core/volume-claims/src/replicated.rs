@@ -18,9 +18,7 @@ pub(crate) fn is_held(view: &State, used: &VolumeUse<'_>) -> bool {
     } else if view.replication_group_of(&used.volume).is_some() {
         used.slot == Some(FIRST_COPY) && hold_reason(view, &used.volume).is_some()
     } else {
-        used.mount.is_replicated()
-            && view.feature_level() >= types::level::REPLICATED_VOLUMES
-            && !is_recovered(view, &used.volume)
+        used.mount.is_replicated() && !is_recovered(view, &used.volume)
     }
 }
 
@@ -36,8 +34,7 @@ fn is_local(view: &State, volume: &str) -> bool {
 /// Whether the update of a service must leave its tasks running, because it replicates their data,
 /// and most of that has yet to be copied. Their successors could not start.
 pub fn awaits_precopy(view: &State, service: &Service) -> bool {
-    let mut replicated = named_volumes(&service.spec).filter(|mount| mount.is_replicated());
-    if replicated.next().is_none() || view.feature_level() < types::level::GROWING_VOLUMES {
+    if !named_volumes(&service.spec).any(|mount| mount.is_replicated()) {
         return false;
     }
 

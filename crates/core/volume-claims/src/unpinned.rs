@@ -1,5 +1,5 @@
-//! Data on a node that has no claim: the writable host paths of `stack deploy`, `service create`
-//! and earlier releases. Only the task records tell where it is.
+//! Data on a node that has no claim: the writable host paths that are bind mounts, as those of
+//! `stack deploy` and `service create` are. Only the task records tell where it is.
 
 use std::collections::BTreeSet;
 

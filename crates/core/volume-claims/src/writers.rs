@@ -4,8 +4,8 @@
 //! report, whichever command has created them, and a restore replaces it together with the data.
 //! Snapshots, first starts and the warnings of downgrades read it through [`Trail`].
 //!
-//! Data has no record below feature level 6, and if it has no claim. Only then do those callers
-//! compare specs. See `design/snapshots.md`.
+//! Data has no record if it has no claim, or if no task has been seen on it yet. Only then do those
+//! callers compare specs. See `design/snapshots.md`.
 
 mod gate;
 pub(crate) mod recording;
@@ -128,7 +128,7 @@ fn written_claims<'a>(
     spec: &ServiceSpec,
     is_wanted: impl Fn(&VolumeUse<'_>) -> bool,
 ) -> Vec<&'a Claim> {
-    if view.feature_level() < types::level::WRITERS || !crate::may_have_claims(spec) {
+    if !crate::may_have_claims(spec) {
         return Vec::new();
     }
     let slots = match spec.mode {

@@ -2,7 +2,6 @@
 
 use cluster_state::{Action, Plan, State, Step};
 use types::backup::CHECK_PARTS;
-use types::level::BACKUP_CHECKS;
 use types::operation::{OperationKind, OperationOutcome, Phase, Verify};
 use types::{Entropy, Meta, Operation, OperationId, Timestamp};
 
@@ -12,7 +11,7 @@ use crate::history::{History, Latest, Repository};
 use crate::schedule::{calendar, choose_manager, next_due};
 
 /// Starts the check that has been due the longest, unless one is running. Checks run on a manager,
-/// which needs neither the volume nor its node, and supports them at this feature level.
+/// which needs neither the volume nor its node.
 pub(crate) fn start_next(
     view: &State,
     history: &History<'_>,
@@ -22,7 +21,7 @@ pub(crate) fn start_next(
 ) {
     let is_checking =
         history.background.values().any(|operation| checked_part(operation).is_some());
-    if is_checking || view.feature_level() < BACKUP_CHECKS {
+    if is_checking {
         return;
     }
 

@@ -20,7 +20,7 @@ use crate::history::History;
 use crate::progress::fail;
 use crate::schedule::has_settings;
 use crate::state_backups::awaits_absent_manager;
-use crate::{checks, compat, due, removal, restore_group, snapshots};
+use crate::{checks, defaults, due, removal, restore_group, snapshots};
 
 /// How long a node may take to accept an operation.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -72,7 +72,9 @@ impl BackupController {
             Change::Target(_) | Change::Operation(_) | Change::Claim(_) => true,
             Change::Inventory(_) | Change::ReplicationGroup(_) => true,
             Change::Service(_) if self.is_busy => true,
-            Change::Service(diff) => diff.old.iter().chain(&diff.new).any(|s| has_settings(s)),
+            Change::Service(diff) => diff.old.iter().chain(&diff.new).any(|service| {
+                has_settings(service) || volume_claims::may_have_claims(&service.spec)
+            }),
             Change::Node(diff) => self.is_busy || self.awaits_tasks || diff.new.is_none(),
             Change::Cluster(_) => true,
             Change::Release(diff) => {
@@ -96,6 +98,7 @@ impl BackupController {
         let mut awaits_start = false;
         if !view.targets().is_empty() || !view.operations().is_empty() {
             let history = History::of(view);
+            defaults::record_target(view, now, &mut plan);
             review_operations(view, &history, now, &mut plan);
             snapshots::review(view, now, entropy, &mut plan);
             awaits_start = due::start_backups(view, &history, now, entropy, &mut plan);
@@ -254,8 +257,7 @@ fn timeout_reason(
         return Some("it did not finish within 24 hours".to_owned());
     }
 
-    let release = compat::first_release_with(&operation.work);
-    Some(format!("node {name} did not respond\nhint: it must run swarmd {release} or later"))
+    Some(format!("node {name} did not respond\nhint: check that swarmd and its engine run there"))
 }
 
 /// Returns the active tasks that use an operation's volume, either on the operation's node or on
@@ -287,7 +289,8 @@ pub(crate) fn users<'a>(
 /// that the operator has abandoned.
 fn stop_tasks(view: &State, operation: &Operation, now: Timestamp, plan: &mut Plan) {
     let mut batch = restore_group::batch(view, operation);
-    batch.retain(|member| !compat::has_advanced_alone(member));
+    // Stored by 0.3.0, whose leader advanced each restore without its batch.
+    batch.retain(|member| member.phase <= Phase::Stopping);
 
     // The first operation of a batch acts for all of them.
     let is_first = batch.first().is_some_and(|first| first.id == operation.id);

@@ -12,7 +12,6 @@ use types::data_history::{
     DataHistory, Position, Standing, StoredBackup, UNDOS_MAX, Undo, number_at,
 };
 use types::generation::Generation;
-use types::level::DATA_HISTORY;
 use types::operation::{OperationKind, Phase};
 use types::{Claim, Operation, OperationId};
 
@@ -41,27 +40,23 @@ pub struct KnownHistory<'a> {
 }
 
 /// Returns what the cluster state knows about the repository of `volume` and `slot`, which an
-/// operation uses. Returns `None` while the feature level has no history.
+/// operation uses.
 pub fn known_history<'a>(
     view: &'a State,
     operation: &Operation,
     volume: &str,
     slot: u64,
-) -> Option<KnownHistory<'a>> {
-    if view.feature_level() < DATA_HISTORY {
-        return None;
-    }
-
+) -> KnownHistory<'a> {
     let number = number_at(operation.meta.created_at);
     let Some(claim) = view.claim(volume, slot) else {
         let generation = if volume.is_empty() { view.epoch() } else { 0 };
         let next = Position { generation, number };
-        return Some(KnownHistory { next, ..KnownHistory::default() });
+        return KnownHistory { next, ..KnownHistory::default() };
     };
 
     let restored = claim.history.restored.as_ref().map(|backup| &backup.snapshot);
     let number = number.max(last_return(&claim.history).saturating_add(1));
-    Some(KnownHistory {
+    KnownHistory {
         next: Position { generation: claim.generation.number, number },
         is_confirmed: claim.generation.epoch == view.epoch(),
         compares_record: claim.node == operation.node && has_telling_record(view, claim),
@@ -69,7 +64,7 @@ pub fn known_history<'a>(
         has_setback: claim.history.setback.is_some(),
         restored,
         undos: &claim.history.undos,
-    })
+    }
 }
 
 /// Returns the number of the last restore or undo, or 0 if there is none.
@@ -79,8 +74,9 @@ fn last_return(history: &DataHistory) -> u64 {
     undo.or(restore).map_or(0, |position| position.number)
 }
 
-/// Returns the number of a backup that has succeeded. A node of 0.6.0 reports none.
+/// Returns the number of a backup that has succeeded.
 pub(crate) fn number_of(backup: &Operation) -> u64 {
+    // Stored by 0.6.0, whose backups have no number.
     backup.outcome.history.position.number.max(number_at(backup.meta.created_at))
 }
 
@@ -130,9 +126,6 @@ pub(crate) fn after_restore(
     restore: &Operation,
     generation: &Generation,
 ) -> DataHistory {
-    if view.feature_level() < DATA_HISTORY {
-        return DataHistory::default();
-    }
     if let Some(undo) = restore.as_snapshot_restore() {
         return after_undo(view, claim, undo.snapshot, generation);
     }
@@ -142,7 +135,7 @@ pub(crate) fn after_restore(
         return DataHistory::default();
     }
 
-    // A node of 0.6.0 reports no number.
+    // The number is never lower than the one in the order, even if the node reports none.
     let number = restore.outcome.history.position.number.max(number_at(restore.meta.created_at));
     let restored = restore.outcome.snapshots.first().map(|snapshot| StoredBackup {
         target: restore.target.clone(),

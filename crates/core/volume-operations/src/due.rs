@@ -6,15 +6,17 @@
 //! `design/backups.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Action, Guard, Plan, State, Step};
 use types::backup::Method;
+use types::backup_failure::FailureCause;
 use types::operation::{Integrity, OperationKind, OperationOutcome, Phase};
-use types::{Claim, Entropy, Meta, Operation, OperationId, TaskState, Timestamp};
+use types::{Claim, Entropy, Meta, Operation, OperationId, Task, TaskState, Timestamp};
+use volume_claims::VolumeUse;
 
 use crate::controller::has_passed;
-use crate::floor::retention_for;
 use crate::history::{History, Latest};
 use crate::member_sets::{may_pause, member_using};
 use crate::moment::written_together;
@@ -27,6 +29,9 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(15 * 60);
 
 /// The shortest pause before the first backup of a new volume is tried again.
 const FIRST_RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// For how long after a time of its schedule a default backup is tried again.
+const DEFAULT_RETRY_PERIOD: Duration = Duration::from_secs(3_600);
 
 /// How long a task runs before its first dump. A new database accepts no connections at first.
 const FIRST_DUMP_DELAY: Duration = Duration::from_secs(30);
@@ -137,8 +142,9 @@ impl Candidate<'_> {
         })
     }
 
+    /// Whether it is a first backup that does not wait for the schedule.
     fn is_untried(&self) -> bool {
-        self.latest.success.is_none() && self.latest.failure.is_none()
+        !self.schedule.is_default && self.latest.success.is_none() && self.latest.failure.is_none()
     }
 }
 
@@ -198,7 +204,9 @@ fn members_to_start<'c, 'a>(
     // Restored volumes share a restore point too. The others stay out of it: the user may be about
     // to restore them, and a backup of their present data would displace the one that is wanted.
     let is_wanted = |member: &Candidate<'_>| member.due.is_some() || member.has_untried_choice();
-    group.retain(|member| !member.is_busy && (takes_all || is_wanted(member)));
+    // Default backups begin only at the times that the admin has chosen.
+    let is_taken = |member: &Candidate<'_>| takes_all && !member.schedule.is_default;
+    group.retain(|member| !member.is_busy && (is_taken(member) || is_wanted(member)));
     group
 }
 
@@ -223,7 +231,7 @@ fn start(view: &State, members: &[&Candidate<'_>], entropy: &mut dyn Entropy, pl
             target: member.target.clone(),
             work: OperationKind::Backup {
                 method: member.schedule.method.clone(),
-                retention: Some(retention_for(view, &member.subject.0, node, kept)),
+                retention: Some(kept),
             },
             phase: Phase::Assigned,
             outcome: OperationOutcome::default(),
@@ -247,9 +255,10 @@ fn next_run(
     let scheduled_after = |time| next_due(view, &schedule.calendar, time);
     let earliest = |a: Option<Timestamp>, b: Option<Timestamp>| a.into_iter().chain(b).min();
 
+    let scheduled = schedule.next_time(view, latest);
     let due = match (latest.success, latest.failure) {
         (Some(success), _) if schedule.claim.is_none() => {
-            let regular = earliest(scheduled_after(success.meta.created_at), damage_found(latest));
+            let regular = earliest(scheduled, damage_found(latest));
             earliest(regular, due_after_changes(view, history, success))
         }
         (Some(success), _) => {
@@ -258,21 +267,52 @@ fn next_run(
             let replaced_at = earliest(undone_since(view, success), chosen_at);
             let after_restore = replaced_at.map(|time| time.plus(RESTORE_DELAY));
             let outdated = earliest(damage_found(latest), after_restore);
-            earliest(scheduled_after(success.meta.created_at), outdated)
+            earliest(scheduled, outdated)
         }
+        (None, _) if schedule.is_default => scheduled,
         (None, Some(_)) => Some(schedule.since),
-        (None, None) => earliest(scheduled_after(schedule.since), first_run(view, schedule)),
+        (None, None) => earliest(scheduled, first_run(view, schedule)),
     }?;
-    let Some(failed_at) = latest.failure.map(|failure| failure.meta.updated_at) else {
+    let Some(failure) = latest.failure else {
         return Some(due);
     };
+
+    let retry = retry_time(view, schedule, latest, failure);
+    earliest(scheduled_after(failure.meta.updated_at), retry).max(Some(due))
+}
+
+/// Returns when a failed backup is tried again, or `None` if it waits for the schedule.
+fn retry_time(
+    view: &State,
+    schedule: &Scheduled<'_>,
+    latest: Latest<'_>,
+    failure: &Operation,
+) -> Option<Timestamp> {
+    let failed_at = failure.meta.updated_at;
+    if schedule.is_default && !is_harmless_to_repeat(view, schedule, failure) {
+        return None;
+    }
 
     // The pause before a first backup is retried grows with the age of the volume.
     let pause = match latest.success {
         Some(_) => RETRY_PAUSE,
         None => failed_at.since(schedule.since).clamp(FIRST_RETRY_PAUSE, RETRY_PAUSE),
     };
-    earliest(scheduled_after(failed_at), Some(failed_at.plus(pause))).max(Some(due))
+    Some(failed_at.plus(pause))
+}
+
+/// Whether a failed default backup may be tried again. One that can never succeed must not pause
+/// an application all day, so it is repeated only near its scheduled time, or if it has ended
+/// before its pause.
+fn is_harmless_to_repeat(view: &State, schedule: &Scheduled<'_>, failure: &Operation) -> bool {
+    use FailureCause::{NoRestic, NodeDown, Unreachable};
+
+    let failed_at = failure.meta.updated_at;
+    let recent_time = next_due(view, &schedule.calendar, failed_at.minus(DEFAULT_RETRY_PERIOD));
+    let cause = FailureCause::of(&failure.outcome.message);
+
+    recent_time.is_some_and(|time| time <= failed_at)
+        || matches!(cause, Some(NodeDown | Unreachable | NoRestic))
 }
 
 /// Returns when an undo ended that has replaced the data of a backup. Until the next backup, a
@@ -320,10 +360,20 @@ fn first_run(view: &State, schedule: &Scheduled<'_>) -> Option<Timestamp> {
 }
 
 /// The tasks that should run with a claim's volume.
-fn users<'a>(view: &'a State, claim: &'a Claim) -> impl Iterator<Item = &'a types::Task> {
-    let tasks = view.tasks().on_node(claim.node).map(|task| &**task);
-    tasks.filter(move |task| {
-        let is_claimed_volume = |used: &volume_claims::VolumeUse<'_>| used.volume == claim.volume;
-        task.is_runnable() && volume_claims::uses(view, task).iter().any(is_claimed_volume)
-    })
+fn users<'a>(view: &'a State, claim: &Claim) -> Vec<&'a Arc<Task>> {
+    let is_user = |task: &&Arc<Task>| {
+        // Replicas on one node share a copy.
+        let is_claimed_copy = |used: &VolumeUse<'_>| {
+            used.volume == claim.volume && (task.node_id.is_some() || used.slot == Some(claim.slot))
+        };
+        task.is_runnable() && volume_claims::uses(view, task).iter().any(is_claimed_copy)
+    };
+
+    let placed: Vec<_> = view.tasks().on_node(claim.node).filter(is_user).collect();
+    if !placed.is_empty() {
+        return placed;
+    }
+
+    // A replicated volume is claimed before its first task is placed.
+    view.tasks().unplaced().filter(is_user).collect()
 }

@@ -1,21 +1,25 @@
 //! The limits below which a deployer cannot push retention.
 //!
 //! - A target's *floor* keeps backups whatever a volume says. The leader adds it to the retention
-//!   of each backup, so it also holds on nodes of earlier releases.
+//!   of each backup.
 //! - A deployer's change of backup settings begins a *hold*. Each snapshot names the last such
 //!   change, and during the hold retention looks only at the snapshots that name this one. No clock
 //!   of a node takes part.
 
 use cluster_state::State;
+use types::Timestamp;
 use types::access::Stack;
-use types::backup::{CHANGE_HOLD, Retention};
-use types::{Capability, NodeId, Timestamp};
+use types::backup::CHANGE_HOLD;
 
 /// The last change of a volume's backup settings by a deployer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SettingsChange(pub Timestamp);
 
 impl SettingsChange {
+    /// Stands for the settings of all default backups. Its hold never ends, so their retention
+    /// deletes no backup that a file has asked for, perhaps to keep it for years.
+    pub const OF_DEFAULTS: Self = Self(Timestamp(1));
+
     /// Returns the last change in any stack that owns the volume or one of its services.
     pub fn of(view: &State, volume: &str) -> Option<Self> {
         let stacks = view.stacks().iter();
@@ -39,19 +43,4 @@ fn decides_settings(view: &State, stack: &Stack, volume: &str) -> bool {
             image_service == Some(service.spec.annotations.name.as_str())
                 || volume_claims::named_volumes(&service.spec).any(|mount| mount.source == volume)
         })
-}
-
-/// Returns the retention that a node applies after a scheduled backup of a volume. A node that
-/// does not know holds deletes nothing during one.
-pub(crate) fn retention_for(
-    view: &State,
-    volume: &str,
-    node: NodeId,
-    kept: Retention,
-) -> Retention {
-    let knows_holds = view.nodes().get(node).is_some_and(|node| node.has(Capability::Undelete));
-    let change = SettingsChange::of(view, volume);
-    let is_held = change.is_some_and(|change| change.held_until(view.time()).is_some());
-
-    if is_held && !knows_holds { Retention::EVERYTHING } else { kept }
 }

@@ -36,8 +36,8 @@ pub(crate) fn describe_rival(view: &State, claim: &Claim) -> Option<String> {
 /// Returns the generation of a claim whose data a restore has replaced.
 pub(crate) fn after_restore(view: &State, claim: &Claim, outcome: &OperationOutcome) -> Generation {
     let mut origins = outcome.snapshots.iter().map(|snapshot| &snapshot.origin);
-    let is_own = origins
-        .all(|origin| crate::compat::is_unreported_origin(origin) || *origin == claim.origin());
+    // Stored by 0.3.0, whose snapshots name no origin.
+    let is_own = origins.all(|origin| origin.is_empty() || *origin == claim.origin());
     let mut next = next_generation(view, claim, if is_own { Data::Same } else { Data::Restored });
 
     // The repository may know a later generation than a restored cluster state does.
@@ -54,9 +54,6 @@ pub(crate) fn abandoned_copies(
 ) -> Vec<AbandonedCopy> {
     let mut copies = claim.abandoned.clone();
     copies.retain(|copy| copy.node != restore.node);
-    if view.feature_level() < types::level::WRITERS {
-        return copies;
-    }
 
     let mut added = Vec::new();
     if let Some(backup) = restore.outcome.snapshots.first() {

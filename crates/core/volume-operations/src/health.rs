@@ -11,7 +11,7 @@ use types::{Operation, Timestamp};
 
 use crate::checks::next_check;
 use crate::history::{History, Latest, Repository};
-use crate::schedule::{Scheduled, Subject, jobs, next_due};
+use crate::schedule::{Scheduled, Subject, jobs};
 
 /// A backup is overdue if it has not succeeded this long after it was due.
 const OVERDUE_AFTER: Duration = Duration::from_secs(2 * 3_600);
@@ -23,7 +23,7 @@ pub const BACKWARDS: &str = "backwards";
 pub const UNPROVEN: &str = "unproven";
 
 /// The state of the backups of one volume, or of the cluster state, on one target.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BackupStatus {
     /// The volume; empty for the cluster state.
     pub volume: String,
@@ -33,12 +33,16 @@ pub struct BackupStatus {
     pub target: String,
     /// The schedule; empty without one.
     pub cron: String,
+    /// Whether it has that schedule although no file has asked for one.
+    pub is_default: bool,
     /// Which scheduled backups the volume keeps; `None` without a schedule.
     pub retention: Option<Retention>,
     /// Which ones its target keeps in any case.
     pub floor: Option<Retention>,
     /// When the last successful backup began.
     pub last_success: Option<Timestamp>,
+    /// The size of that backup.
+    pub last_bytes: u64,
     /// When the last scheduled check that ran to its end began.
     pub last_check: Option<Timestamp>,
     /// When the last successful trial restore began.
@@ -167,14 +171,17 @@ fn evaluate(
 
     let Repository { subject: (volume, slot), target } = repository;
     let began = |operation: &Operation| view.wall_time(operation.meta.created_at);
+    let last_snapshot = latest.success.and_then(|backup| backup.outcome.snapshots.first());
     BackupStatus {
         volume,
         slot,
         target,
         cron: schedule.map(|schedule| schedule.cron.clone()).unwrap_or_default(),
+        is_default: schedule.is_some_and(|schedule| schedule.is_default),
         retention: schedule.map(|schedule| schedule.retention),
         floor: schedule.and_then(|schedule| schedule.floor),
         last_success: latest.success.map(began),
+        last_bytes: last_snapshot.map_or(0, |snapshot| snapshot.bytes),
         last_check: latest.check.map(began),
         last_verified: latest.trial_restore.map(began),
         problem,
@@ -190,9 +197,8 @@ fn due_at(
     running: Option<&Operation>,
 ) -> Option<Timestamp> {
     let backup = running.filter(|operation| matches!(operation.work, OperationKind::Backup { .. }));
-    let since = latest.success.map_or(schedule.since, |success| success.meta.created_at);
     let started = backup.map(|backup| backup.meta.created_at);
-    started.or_else(|| next_due(view, &schedule.calendar, since))
+    started.or_else(|| schedule.next_time(view, latest))
 }
 
 fn find_setback(view: &State, (volume, slot): &Subject) -> Option<BackupProblem> {

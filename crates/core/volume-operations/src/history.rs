@@ -18,6 +18,7 @@ use cluster_state::State;
 use types::operation::{Integrity, OperationKind, Phase, Verify};
 use types::{Claim, Operation, OperationId};
 
+use crate::empty_backups::is_outgrown;
 use crate::schedule::Subject;
 
 /// Identifies the backups of one subject on one target.
@@ -30,8 +31,10 @@ pub(crate) struct Repository {
 /// The latest backups and checks of one repository.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Latest<'a> {
-    /// The last backup that succeeded.
+    /// The last backup that succeeded, unless it is outgrown.
     pub(crate) success: Option<&'a Operation>,
+    /// The last backup that succeeded, if it is empty and the volume no longer is.
+    pub(crate) outgrown: Option<&'a Operation>,
     /// The last backup that ended, if it failed.
     pub(crate) failure: Option<&'a Operation>,
     /// The last scheduled check that ran to its end, whatever it found.
@@ -60,10 +63,13 @@ impl<'a> Latest<'a> {
             OperationKind::Verify(Verify::Snapshot { .. }) => {
                 self.trial_restore = done.or(self.trial_restore);
             }
-            _ => {
-                self.success = done.or(self.success);
-                self.failure = failed;
+            _ if is_done => {
+                let counts = !is_outgrown(operation);
+                self.success = counts.then_some(operation);
+                self.outgrown = (!counts).then_some(operation);
+                self.failure = None;
             }
+            _ => self.failure = failed,
         }
 
         if operation.outcome.integrity != Integrity::Unknown {
@@ -77,7 +83,7 @@ impl<'a> Latest<'a> {
     }
 
     fn all(self) -> impl Iterator<Item = &'a Operation> {
-        let backups = [self.success, self.failure];
+        let backups = [self.success, self.outgrown, self.failure];
         let checks = [self.check, self.failed_check, self.trial_restore, self.integrity_report];
         backups.into_iter().chain(checks).flatten()
     }

@@ -24,7 +24,7 @@ pub fn definition<'a>(view: &'a State, volume: &str) -> Option<&'a Labels> {
 /// Refuses a node that would take a volume with a [`definition`] for an ordinary one.
 ///
 /// # Errors
-/// If the volume has a definition, and the node runs an earlier release.
+/// If the volume has a definition, and the node does not support host paths.
 pub fn check_node(view: &State, volume: &str, node: NodeId) -> Result<()> {
     let is_supported = view.nodes().get(node).is_some_and(|node| node.has(Capability::HostPaths));
     if is_supported || definition(view, volume).is_none() {
@@ -34,6 +34,6 @@ pub fn check_node(view: &State, volume: &str, node: NodeId) -> Result<()> {
     let name = view.node_name(node);
     Err(Refusal::new(
         format!("node {name} cannot copy volume {volume:?}, which is a host path or a tmpfs"),
-        "upgrade the node to swarmd 0.4.0 or later",
+        "use a node that runs swarmd with a Docker Engine",
     ))
 }

@@ -1,70 +1,127 @@
-//! Finds the data of an application that its backups leave out.
-//!
-//! The user sees every volume of the compose file, and has chosen whether it is backed up. That is
-//! not true of a volume that only an image declares.
+//! Finds the data that the default backups cannot cover, because it has no claim.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
-use types::naming::STACK_LABEL;
-use types::{Claim, ServiceSpec};
-use volume_claims::ImageData;
+use types::container::{Mount, MountKind};
+use types::{Service, host_path, image_volume};
+use volume_claims::continuity::{node_path, written_mounts};
+use volume_claims::{default_backups, named_volumes};
 
+use crate::defaults::services;
 use crate::health::{BackupProblem, BackupStatus};
-use crate::schedule::targets_of;
+use crate::schedule::{UNCLAIMED, tasks_of};
 
-/// Returns a status for each image volume that holds files and is not among the `known` ones,
-/// although its application has backups.
+const PIN_PATH: &str = "deploy it with `swarmctl`, and give the mount x-copies: one";
+const USE_REPLICAS: &str = "use a replicated service";
+
+/// Data that a service writes, and that gets no backup.
+struct Gap {
+    /// The name under which the data would be backed up.
+    volume: String,
+    /// The path in the container.
+    path: String,
+    cause: &'static str,
+    remedy: &'static str,
+}
+
+/// Returns a status for each such volume or host path that is not among the `known` ones.
 pub(crate) fn statuses(view: &State, known: &[BackupStatus]) -> Vec<BackupStatus> {
-    let targets: BTreeMap<&str, String> = view
-        .services()
-        .iter()
-        .filter_map(|service| Some((application(&service.spec), targets_of(&service.spec).pop()?)))
+    let Some(target) = default_backups::target(view) else {
+        return Vec::new();
+    };
+
+    // One mount speaks for all mounts of its volume.
+    let mounts = services(view).flat_map(|service| named_volumes(&service.spec));
+    let settled: BTreeSet<&str> = mounts
+        .filter(|mount| !default_backups::is_left_open(mount))
+        .map(|mount| mount.source.as_str())
+        .chain(known.iter().map(|status| status.volume.as_str()))
         .collect();
-    if targets.is_empty() {
+
+    let mut statuses = BTreeMap::new();
+    for service in services(view) {
+        for gap in mount_gaps(view, service).into_iter().chain(image_gaps(view, service)) {
+            if !settled.contains(gap.volume.as_str()) {
+                let entry = statuses.entry(gap.volume.clone());
+                entry.or_insert_with(|| status(gap, service, target.name()));
+            }
+        }
+    }
+    statuses.into_values().collect()
+}
+
+fn mount_gaps(view: &State, service: &Service) -> Vec<Gap> {
+    let spec = &*service.spec;
+    let mut mounts: Vec<_> =
+        written_mounts(spec).filter(|mount| default_backups::are_wanted(spec, mount)).collect();
+    if mounts.is_empty() {
         return Vec::new();
     }
 
-    let known: BTreeSet<&str> = known.iter().map(|status| status.volume.as_str()).collect();
-    view.claims()
-        .iter()
-        .filter(|claim| claim.created && !known.contains(claim.volume.as_str()))
-        .filter_map(|claim| {
-            let data = ImageData::of(view, claim).filter(needs_backup)?;
-            Some(status(claim, &data, targets.get(application(data.spec))?))
+    if let Some(task) = tasks_of(service).next() {
+        let uses = volume_claims::uses(view, &task);
+        let is_claimed = |mount: &Mount| {
+            uses.iter().any(|used| used.mount.source == mount.source && used.slot.is_some())
+        };
+        mounts.retain(|mount| !is_claimed(mount));
+    }
+
+    mounts.into_iter().map(|mount| mount_gap(service, mount)).collect()
+}
+
+fn mount_gap(service: &Service, mount: &Mount) -> Gap {
+    let (cause, remedy) = if service.spec.mode.is_global() {
+        ("the data of a global service is never pinned", USE_REPLICAS)
+    } else if node_path(mount).is_some() {
+        ("its host path is not pinned", PIN_PATH)
+    } else {
+        ("its volume is not pinned, or is on shared storage", "back it up where it is stored")
+    };
+
+    let volume = match mount.kind {
+        MountKind::Bind => host_path::volume_name(&mount.source),
+        _ => mount.source.clone(),
+    };
+    Gap { volume, path: mount.target.clone(), cause, remedy }
+}
+
+/// Returns the volumes with files that only the image of a global service declares.
+fn image_gaps(view: &State, service: &Service) -> Vec<Gap> {
+    let spec = &*service.spec;
+    if !spec.mode.is_global() {
+        return Vec::new();
+    }
+
+    let gap = |volume: &String| {
+        let path = image_volume::parse(volume)?.target()?;
+        (!default_backups::is_excluded(spec, &path)).then(|| Gap {
+            volume: volume.clone(),
+            path,
+            cause: "its image declares a volume there, and a global service is never pinned",
+            remedy: USE_REPLICAS,
         })
-        .collect()
+    };
+    volume_claims::filled_image_volumes(view, spec).into_iter().filter_map(gap).collect()
 }
 
-/// The name of a service's stack, or else its own.
-fn application(spec: &ServiceSpec) -> &str {
-    spec.annotations.labels.get(STACK_LABEL).unwrap_or(&spec.annotations.name)
-}
-
-/// It is enough for a set that one of its members is backed up.
-fn needs_backup(data: &ImageData<'_>) -> bool {
-    data.holds_files && !data.declines_backup() && !types::members::is_member(data.spec)
-}
-
-fn status(claim: &Claim, data: &ImageData<'_>, target: &str) -> BackupStatus {
+fn status(
+    Gap { volume, path, cause, remedy }: Gap,
+    service: &Service,
+    target: &str,
+) -> BackupStatus {
+    let name = &service.spec.annotations.name;
     let message = format!(
-        "the backups leave out {} of service {}: its files are in volume {:?}, which only the \
-         image declares\nhint: add the path to the service's volumes, or to its tmpfs if you do \
-         not need the data",
-        data.path.as_deref().unwrap_or("a path"),
-        data.spec.annotations.name,
-        claim.volume
+        "the backups leave out {path} of service {name}, because {cause}\nhint: {remedy}; if it \
+         needs no backup, give the mount x-backup: false, or add the path to the service's label {}",
+        types::backup::EXCLUDE_LABEL
     );
+
     BackupStatus {
-        volume: claim.volume.clone(),
-        slot: claim.slot,
+        volume,
+        slot: UNCLAIMED,
         target: target.to_owned(),
-        cron: String::new(),
-        retention: None,
-        floor: None,
-        last_success: None,
-        last_check: None,
-        last_verified: None,
         problem: Some(BackupProblem { kind: "missing", message }),
+        ..BackupStatus::default()
     }
 }

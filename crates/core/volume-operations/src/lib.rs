@@ -4,6 +4,8 @@
 //! This crate holds the rules about operations, as pure functions of the cluster state:
 //!
 //! - [`BackupSettings`]: the backup labels of a mount.
+//! - [`DefaultBackups`]: the backups that no file has asked for.
+//! - [`empty_backups`]: backups that stop counting when their volumes get data.
 //! - [`start`], [`start_move`] and [`cancel`]: requests from operators.
 //! - [`report`]: progress reports from nodes, including the commit of a restore.
 //! - [`BackupController`]: the pipeline stage that starts scheduled backups and checks, stops the
@@ -21,11 +23,12 @@
 
 mod architectures;
 mod checks;
-mod compat;
 mod controller;
 mod copies;
 mod data_history;
+mod defaults;
 mod due;
+pub mod empty_backups;
 mod floor;
 mod generations;
 mod health;
@@ -54,6 +57,7 @@ pub use architectures::architecture_warning;
 pub use controller::BackupController;
 pub use copies::{Copies, HeldCopy, LastBackup, rejoined_holder};
 pub use data_history::{KnownHistory, known_history, recorded_number};
+pub use defaults::DefaultBackups;
 pub use floor::SettingsChange;
 pub use health::{BACKWARDS, BackupProblem, BackupStatus, UNPROVEN, health};
 pub use history::has_predecessor;

@@ -26,7 +26,6 @@ pub fn report(
     (phase, mut outcome): (Phase, OperationOutcome),
     entropy: &mut dyn Entropy,
 ) -> Vec<Action> {
-    crate::compat::fit_to_level(view, &mut outcome);
     outcome.is_in_use &= operation.as_removal().is_some();
     if let Some(work) = operation.as_snapshot() {
         return snapshots::report(view, Part { operation, work }, phase, outcome, entropy);

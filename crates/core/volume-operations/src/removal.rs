@@ -33,13 +33,11 @@ use crate::request::{Result, busy};
 /// Why a removal deletes the data at once, or may do so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoUndo {
-    /// The feature level is too low.
-    OlderCluster,
     /// An admin has set the period to zero.
     TurnedOff,
     /// The volume has a driver or driver options.
     Driver,
-    /// The node is of an earlier release, or cannot reach the files of its engine.
+    /// The node cannot reach the files of its engine.
     Node,
     /// The volume belongs to a preview or a drill.
     StackCopy,
@@ -56,10 +54,9 @@ pub enum NoUndo {
 impl fmt::Display for NoUndo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OlderCluster => write!(f, "that needs feature level {}", types::level::UNDELETE),
             Self::TurnedOff => f.write_str("the cluster keeps no removed volumes"),
             Self::Driver => f.write_str("it has a driver or driver options"),
-            Self::Node => f.write_str("its node needs swarmd 0.7.0 or later, and a local engine"),
+            Self::Node => f.write_str("its node cannot reach the files of its engine"),
             Self::StackCopy => f.write_str("it belongs to a preview or a drill"),
             Self::PerNode => f.write_str("each node has a copy of its own"),
             Self::Unserved => f.write_str("no node has the replicated data mounted"),
@@ -107,9 +104,6 @@ impl VolumeCopy<'_> {
 /// Returns why the removal of a copy could not be undone, or `None` if it could.
 pub fn no_undo(view: &State, copy: VolumeCopy<'_>) -> Option<NoUndo> {
     let VolumeCopy { volume, node, stack } = copy;
-    if view.feature_level() < types::level::UNDELETE {
-        return Some(NoUndo::OlderCluster);
-    }
     if view.keep_removed().is_zero() {
         return Some(NoUndo::TurnedOff);
     }

@@ -218,6 +218,13 @@ fn target_of<'a>(
         targets.retain(was_used);
     }
 
+    // Among several, a restore must not guess which one has the wanted data.
+    let default = volume_claims::default_backups::target(view)
+        .filter(|default| targets.iter().any(|target| target.id == default.id));
+    if let (RequestKind::Backup(_), Some(default)) = (&request.kind, default) {
+        return Ok(default);
+    }
+
     match targets[..] {
         [only] => Ok(only),
         [] => Err(Refusal::new(
@@ -295,7 +302,7 @@ pub(crate) fn check_node(view: &State, node: NodeId, hint: &str) -> Result<NodeI
     if !view.inventories().contains(node) {
         return Err(Refusal::new(
             format!("node {name} does not report its volumes"),
-            "backups and moves need swarmd 0.3.0 or later with a Docker Engine on the node",
+            "backups and moves need swarmd with a Docker Engine on the node",
         ));
     }
     Ok(node)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use calendar::Calendar;
 use cluster_state::State;
 use template::spec::{TemplateContext, expand_text};
-use types::backup::{Method, PAUSE_DEFAULT, Retention};
+use types::backup::{Method, Retention};
 use types::node::Platform;
 use types::one_off::OneOff;
 use types::options::{Concurrency, MissedRuns, Schedule};
@@ -14,6 +14,8 @@ use types::{Claim, NodeId, NodeRole, NodeState, Service, ServiceMode, Target, Ta
 use types::{ServiceSpec, TaskId, Timestamp};
 use volume_claims::ImageData;
 
+use crate::defaults;
+use crate::history::Latest;
 use crate::settings::BackupSettings;
 
 /// Maximum number of replicas of one service whose volumes are backed up.
@@ -23,7 +25,7 @@ const SLOTS_MAX: u64 = 1_000;
 pub(crate) const FIRST_COPY: u64 = 1;
 
 /// Stands for the slot of a volume that cannot have a claim.
-const UNCLAIMED: u64 = 0;
+pub(crate) const UNCLAIMED: u64 = 0;
 
 /// What gets backed up: a volume name and the slot of its claim. An empty name stands for the
 /// cluster state.
@@ -49,8 +51,24 @@ pub(crate) struct Scheduled<'a> {
     pub(crate) floor: Option<Retention>,
     /// The claim of the volume, or `None` for a backup of the cluster state.
     pub(crate) claim: Option<&'a Arc<Claim>>,
-    /// When both the target and the claim existed.
+    /// When both the target and the claim existed, and default backups were wanted.
     pub(crate) since: Timestamp,
+    /// Whether no file has asked for the backups.
+    pub(crate) is_default: bool,
+}
+
+impl Scheduled<'_> {
+    /// Returns the time of the schedule that no backup has served yet.
+    pub(crate) fn next_time(&self, view: &State, latest: Latest<'_>) -> Option<Timestamp> {
+        let served_until = match (latest.success, latest.outgrown) {
+            // Default backups make up for no time from before they began.
+            (Some(success), _) if self.is_default => success.meta.created_at.max(self.since),
+            (Some(success), _) => success.meta.created_at,
+            (None, Some(empty)) => empty.meta.updated_at.max(self.since),
+            (None, None) => self.since,
+        };
+        next_due(view, &self.calendar, served_until)
+    }
 }
 
 /// The backup settings that one service gives one copy of a volume.
@@ -194,9 +212,14 @@ fn expand_command(mut settings: BackupSettings, task: &Task) -> Result<BackupSet
 
 /// Returns all recurring backups. A claimed volume is included only once it has been created.
 pub(crate) fn jobs(view: &State) -> Vec<Job<'_>> {
-    let volume_jobs = declared(view)
-        .into_iter()
-        .filter_map(|(subject, settings)| volume_job(view, subject, settings));
+    let declared = declared(view);
+    let default_jobs = defaults::jobs(view, &declared);
+    let declared_jobs =
+        declared.into_iter().filter_map(|(subject, settings)| volume_job(view, subject, settings));
+
+    let mut volume_jobs: Vec<_> = declared_jobs.chain(default_jobs).collect();
+    volume_jobs.sort_by(|one, other| one.subject.cmp(&other.subject));
+
     let cluster_jobs = view
         .targets()
         .iter()
@@ -206,20 +229,15 @@ pub(crate) fn jobs(view: &State) -> Vec<Job<'_>> {
 }
 
 fn cluster_state_job(target: &Target) -> Job<'_> {
-    let settings = BackupSettings {
-        target: target.name().to_owned(),
-        cron: None,
-        retention: None,
-        method: Method::Snapshot(PAUSE_DEFAULT),
-    };
     Job {
         subject: (String::new(), FIRST_COPY),
         target: target.name().to_owned(),
-        schedule: resolve_schedule(target, settings, None),
+        schedule: resolve_schedule(target, BackupSettings::of_target(target), None),
     }
 }
 
-fn volume_job(
+/// Returns the job of one copy of a volume, unless that has no data yet.
+pub(crate) fn volume_job(
     view: &State,
     subject: Subject,
     settings: Result<BackupSettings, String>,
@@ -279,6 +297,7 @@ fn resolve_schedule<'a>(
         floor: claim.and(target.floor),
         claim,
         since: claimed.max(target.meta.created_at),
+        is_default: false,
     })
 }
 

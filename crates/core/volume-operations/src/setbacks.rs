@@ -10,7 +10,6 @@
 
 use cluster_state::{Action, State};
 use types::data_history::{Cause, DataHistory, Setback, StoredBackup};
-use types::level::DATA_HISTORY;
 use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::{Claim, Entropy, Meta, NodeId, NodeRole, Operation, OperationId, Refusal, Task};
 use volume_claims::{Data, next_generation};
@@ -18,6 +17,7 @@ use volume_claims::{Data, next_generation};
 use crate::data_history::{
     has_telling_record, last_backup, recorded_number, restored_backup, summary,
 };
+use crate::empty_backups::is_outgrown;
 use crate::history::{History, Repository};
 use crate::replicated::check_access;
 
@@ -32,7 +32,7 @@ pub fn after_missed_number(
     if recorded_number(view, claim) != Some(number) {
         return None;
     }
-    open(view, claim, cause, last_good(view, claim)?)
+    open(claim, cause, last_good(view, claim)?)
 }
 
 /// Returns the action for a node whose copy of a claim has an earlier generation than it had in
@@ -41,7 +41,7 @@ pub fn after_lost_generation(view: &State, claim: &Claim) -> Option<Action> {
     if !has_telling_record(view, claim) {
         return None;
     }
-    open(view, claim, Cause::OlderDisk, last_good(view, claim)?)
+    open(claim, Cause::OlderDisk, last_good(view, claim)?)
 }
 
 /// Returns the action for a task that starts on a claim's copy, in which its node has found no
@@ -60,12 +60,13 @@ pub fn after_empty_start(view: &State, claim: &Claim, task: &Task) -> Option<Act
     if !had_files || check_access(view, &claim.volume, claim.node).is_err() {
         return None;
     }
-    open(view, claim, Cause::Emptied, last_good(view, claim)?)
+    open(claim, Cause::Emptied, last_good(view, claim)?)
 }
 
 fn had_files(backup: &Operation) -> bool {
     let mut snapshots = backup.outcome.snapshots.iter();
-    backup.outcome.history.has_files || snapshots.any(|one| !one.is_dump && one.bytes > 0)
+    let has_seen_files = backup.outcome.history.has_files && !is_outgrown(backup);
+    has_seen_files || snapshots.any(|one| !one.is_dump && one.bytes > 0)
 }
 
 /// Whether a user has chosen other data since a backup.
@@ -104,7 +105,7 @@ pub(crate) fn after_operation(view: &State, done: &Operation) -> Option<Action> 
     };
     let known = last_good(view, claim).filter(|known| found.is_none() || is_proven(known));
     let candidates = found.into_iter().chain(known);
-    open(view, claim, cause, candidates.max_by_key(|backup| backup.snapshot.step())?)
+    open(claim, cause, candidates.max_by_key(|backup| backup.snapshot.step())?)
 }
 
 /// Returns the last backup that the state knows of the claim's data from before any setback.
@@ -123,7 +124,7 @@ fn last_good(view: &State, claim: &Claim) -> Option<StoredBackup> {
 
 /// Returns the action that stores a setback. A known one changes only for a later last good backup,
 /// or for the proof of what was a doubt.
-fn open(view: &State, claim: &Claim, cause: Cause, last_good: StoredBackup) -> Option<Action> {
+fn open(claim: &Claim, cause: Cause, last_good: StoredBackup) -> Option<Action> {
     let mut setback = Setback { cause, last_good };
     if let Some(known) = claim.history.setback.as_deref() {
         if known.cause != Cause::NoRecord {
@@ -136,7 +137,7 @@ fn open(view: &State, claim: &Claim, cause: Cause, last_good: StoredBackup) -> O
 
     let mut next = claim.clone();
     next.history.setback = Some(Box::new(setback));
-    (view.feature_level() >= DATA_HISTORY).then(|| Action::Update(next.into()))
+    Some(Action::Update(next.into()))
 }
 
 /// Returns the action with which a user accepts the present data of a claim, if it has a setback.
@@ -156,7 +157,7 @@ pub fn accept(view: &State, claim: &Claim) -> Option<Action> {
 /// backups. The cluster state is on its disk too, so only the targets can show that it is older.
 pub fn comparisons(view: &State, node: NodeId, entropy: &mut dyn Entropy) -> Vec<Action> {
     let is_manager = view.nodes().get(node).is_some_and(|node| node.role == NodeRole::Manager);
-    if !is_manager || view.feature_level() < DATA_HISTORY {
+    if !is_manager {
         return Vec::new();
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use types::Target;
 use types::backup::label::{ALL, COMMAND, CRON, HOW, KEEP, MAX_PAUSE, SERVICE, TARGET, TIMEOUT};
 use types::backup::{DUMP_TIMEOUT_MAX, Method, PAUSE_DEFAULT, PAUSE_MAX, Retention};
 use types::container::Mount;
@@ -22,6 +23,16 @@ pub struct BackupSettings {
 }
 
 impl BackupSettings {
+    /// Returns the settings that leave everything to a target.
+    pub(crate) fn of_target(target: &Target) -> Self {
+        Self {
+            target: target.name().to_owned(),
+            cron: None,
+            retention: None,
+            method: Method::Snapshot(PAUSE_DEFAULT),
+        }
+    }
+
     /// Whether a mount has any backup label.
     pub fn are_given(mount: &Mount) -> bool {
         keys(mount).next().is_some()

@@ -211,7 +211,7 @@ fn next_step(
 
     let has_lost_node = operations()
         .any(|operation| operation.phase != Phase::Assigned && view.is_node_lost(operation.node));
-    if has_lost_node && let Some(actions) = retake::actions(view, snapshot, entropy) {
+    if has_lost_node && let Some(actions) = retake::actions(snapshot, entropy) {
         return Some(Step::together(actions));
     }
 

@@ -21,11 +21,6 @@ pub(crate) fn due_after_changes(
     history: &History<'_>,
     last: &Operation,
 ) -> Option<Timestamp> {
-    // Until the level has risen, an upgraded leader starts only the work that an earlier one would.
-    if view.feature_level() < types::level::REPOSITORY_LISTS {
-        return None;
-    }
-
     let ended_releases = view.releases().iter().map(|release| release.finished_at);
 
     // A kit that lacks a new target finds it in the backups on the other ones. Changes of the

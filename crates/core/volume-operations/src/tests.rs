@@ -10,9 +10,9 @@ use types::entropy::SeededEntropy;
 use types::generation::CopyRecord;
 use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::{
-    Annotations, Claim, ClaimId, Cluster, ContainerSpec, Entropy, Inventory, Meta, Node, NodeId,
-    NodeRole, NodeState, Operation, OperationId, Runtime, Service, ServiceId, ServiceMode,
-    ServiceSpec, Target, Task, TaskId, TaskState, Timestamp,
+    Annotations, Claim, ClaimId, ContainerSpec, Entropy, Inventory, Meta, Node, NodeId, NodeRole,
+    NodeState, Operation, OperationId, Runtime, Service, ServiceId, ServiceMode, ServiceSpec,
+    Target, Task, TaskId, TaskState, Timestamp,
 };
 
 use crate::*;
@@ -20,6 +20,7 @@ use crate::*;
 mod architectures;
 mod checks;
 mod data_history;
+mod defaults;
 mod first_backups;
 mod image_volumes;
 mod moments;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use executor::volume_files::may_hold_files;
+use executor::volume_files::{holds_bytes, may_hold_files};
 use executor::{Volume, VolumeStorage, backup_record};
 use types::TaskId;
 use volume_replica::ReplicatedVolume;
-use wire::swarm::v1::{MissedNumber, RecordedNumber, SetbackCause};
+use wire::swarm::v1::{EmptyBackup, MissedNumber, RecordedNumber, SetbackCause};
 
 /// Returns the numbers that the records beside the volumes have not reached. A record that cannot
 /// be read now has missed nothing.
@@ -44,6 +44,24 @@ pub(crate) async fn empty_volumes(mut volumes: Vec<Volume>) -> Vec<String> {
     let search = tokio::task::spawn_blocking(move || {
         volumes.retain(|volume| data_directory(volume).is_some_and(|dir| !may_hold_files(&dir)));
         volumes.into_iter().map(|volume| volume.name).collect()
+    });
+    search.await.unwrap_or_default()
+}
+
+/// Returns the IDs of the empty backups whose volumes have data now.
+pub(crate) async fn outgrown_backups(volumes: &[Volume], empty: &[EmptyBackup]) -> Vec<String> {
+    let with_volume = |backup: &EmptyBackup| {
+        let volume = volumes.iter().find(|volume| volume.name == backup.volume)?;
+        Some((backup.id.clone(), volume.clone()))
+    };
+    let mut watched: Vec<_> = empty.iter().filter_map(with_volume).collect();
+    if watched.is_empty() {
+        return Vec::new();
+    }
+
+    let search = tokio::task::spawn_blocking(move || {
+        watched.retain(|(_, volume)| data_directory(volume).is_some_and(|dir| holds_bytes(&dir)));
+        watched.into_iter().map(|(id, _)| id).collect()
     });
     search.await.unwrap_or_default()
 }

@@ -4,15 +4,15 @@
 //! It is durable before the backup exists. A backup with a higher number than the record's
 //! therefore proves that the disk is older. See `design/data-history.md`.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use atomic_write_file::AtomicWriteFile;
 use types::data_history::{Cause, Position};
 
 const FILE: &str = "swarmd-history";
-const NEW_FILE: &str = "swarmd-history.new";
 
 /// Orders the backups of replicas that share a copy, each of which reads the file and replaces it.
 static WRITING: Mutex<()> = Mutex::new(());
@@ -49,11 +49,9 @@ pub fn advance(home: &Path, position: Position) -> io::Result<()> {
         return Ok(());
     }
 
-    let mut file = File::create(home.join(NEW_FILE))?;
+    let mut file = AtomicWriteFile::open(home.join(FILE))?;
     file.write_all(encode(position).as_bytes())?;
-    file.sync_all()?;
-    fs::rename(home.join(NEW_FILE), home.join(FILE))?;
-    File::open(home)?.sync_all()
+    file.commit()
 }
 
 /// The line is there twice, so that a damaged digit does not pass for an older disk.

@@ -22,7 +22,8 @@ use crate::error::{Context, Error, Result};
 use crate::history::NextStep;
 use crate::job::Job;
 use crate::journal::Journal;
-use crate::moment::{self, Moment, Seat};
+use crate::moment::{self, Moment, Seat, explain_copy_failure};
+use crate::pipelines;
 use crate::queue::Resource;
 use crate::restic::{Damage, Directory, Files, Reading, Restic, Tags};
 use crate::retention::apply_retention;
@@ -74,6 +75,7 @@ pub(crate) async fn run(
     next.record(job).await;
     let order = OperationOrder { writers: job.writers.borrow().clone(), ..job.order.clone() };
     let restic = Restic { order: &order, ..restic };
+    check_room_on_target(job, &dir).await?;
     let missing_blobs = stored_images::add_to_state(job, &dir).await?;
 
     // Repair any damage first, so that the new snapshot does not build on it.
@@ -235,9 +237,12 @@ async fn capture(
                 Method::Snapshot(limit) => *limit,
                 _ => PAUSE_DEFAULT,
             };
+            let pool = journal.stage(staging.clone()).await?.join("pool");
+            disk::create_private(&pool)?;
             let copier = Copier {
                 source: source.to_owned(),
-                pool: journal.stage(staging.clone()).await?.join("pool"),
+                reserve: reserve_for(job, &pool)?,
+                pool,
                 cancel: job.cancel.clone(),
                 deadline: None,
             };
@@ -254,6 +259,31 @@ async fn capture(
     }
 
     Ok((staging, moment))
+}
+
+/// Returns how much of the disk of `dir` a backup leaves free beyond the usual reserve.
+fn reserve_for(job: &Job, dir: &Path) -> Result<u64> {
+    if !job.order.is_default {
+        return Ok(0);
+    }
+    disk::default_reserve(dir).cannot_at("measure", dir)
+}
+
+/// Keeps the first default backup from filling a directory target that shares a disk with the
+/// volume. Later ones add only what has changed.
+async fn check_room_on_target(job: &Job, copy: &Path) -> Result<()> {
+    let target = Path::new(&job.order.location);
+    let is_first_default = job.order.is_default && !job.order.has_predecessor;
+    if !is_first_default || !target.is_absolute() || !disk::is_same_device(target, copy) {
+        return Ok(());
+    }
+
+    let root = copy.to_owned();
+    let bytes = blocking(move || Ok(disk::usage(&root, None).bytes)).await.unwrap_or_default();
+    let room = disk::ensure_free_space_above(target, bytes, reserve_for(job, target)?);
+    room.cannot("store the backup on the disk of its volume").map_err(|error| {
+        error.hint("use a target on another disk, or give the volume x-backup: false")
+    })
 }
 
 async fn blocking<T: Send + 'static>(
@@ -284,8 +314,7 @@ async fn snapshot(
     copy: &Path,
 ) -> Result<Moment> {
     let pool = copier.pool.clone();
-    disk::create_private(&pool)?;
-    prefetch(&copier).await.cannot("copy the volume")?;
+    prefetch(&copier).await.map_err(explain_copy_failure)?;
     let moment = moment::capture(job, journal, seat, copier.clone(), limit).await?;
     let copy = copy.to_owned();
     let assembled = blocking(move || copier.assemble(&copy)).await;
@@ -314,7 +343,7 @@ async fn dump(
         .ok_or_else(|| Error::new(format!("no task of service {service} runs with the volume")))?;
 
     let command = ExecCommand {
-        args: ["sh", "-c", line].map(str::to_owned).into(),
+        args: vec!["sh".to_owned(), "-c".to_owned(), pipelines::guard(line)],
         ..ExecCommand::default()
     };
     let running = job.node.executor.command(task, command).await.cannot("run the dump command")?;
@@ -455,6 +484,7 @@ mod tests {
             pool: pool.path().to_owned(),
             cancel: <_>::default(),
             deadline: None,
+            reserve: 0,
         };
         prefetch(&copier).await.unwrap();
         // The directory has an entry too.

@@ -4,6 +4,7 @@ use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use rustix::fs::{CWD, RenameFlags};
 use types::copies::{FREE_PERCENT_MIN, NO_ROOM};
@@ -13,14 +14,35 @@ use crate::error::{Context, Result};
 /// The directory that holds a volume's files, in the engine and in every snapshot.
 pub(crate) const DATA: &str = "_data";
 
+/// The unit of a file's number of blocks.
+const BLOCK_BYTES: u64 = 512;
+
 /// The maximum size of the reserve: the 5% of the disk that is left free for running tasks.
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
-/// Fails unless the disk of `dir` has space for `bytes` more, in addition to the reserve.
-pub(crate) fn ensure_free_space(dir: &Path, bytes: u64) -> io::Result<()> {
+/// The share of the disk that a default backup leaves free, unless that is more than half of what
+/// was free at its start.
+const DEFAULT_RESERVE_PERCENT: u64 = 20;
+
+/// Returns how much of the disk of `dir` a backup that nobody has asked for leaves to the tasks.
+pub(crate) fn default_reserve(dir: &Path) -> io::Result<u64> {
     let disk = rustix::fs::statvfs(dir)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let reserve = (disk.f_blocks.saturating_mul(disk.f_frsize) / 20).min(RESERVE_BYTES_MAX);
+    let size = disk.f_blocks.saturating_mul(disk.f_frsize);
+    Ok((size / 100 * DEFAULT_RESERVE_PERCENT).min(free / 2))
+}
+
+/// Fails unless the disk of `dir` has space for `bytes` more, in addition to the reserve.
+pub(crate) fn ensure_free_space(dir: &Path, bytes: u64) -> io::Result<()> {
+    ensure_free_space_above(dir, bytes, 0)
+}
+
+/// Like [`ensure_free_space`], with a reserve of at least `reserve_min` bytes.
+pub(crate) fn ensure_free_space_above(dir: &Path, bytes: u64, reserve_min: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(dir)?;
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let usual = (disk.f_blocks.saturating_mul(disk.f_frsize) / 20).min(RESERVE_BYTES_MAX);
+    let reserve = usual.max(reserve_min);
     if free >= bytes.saturating_add(reserve) {
         return Ok(());
     }
@@ -50,6 +72,40 @@ pub(crate) fn ensure_room_for_copy(dir: &Path, bytes: u64) -> io::Result<()> {
 pub(crate) fn used_bytes(dir: &Path) -> Result<u64> {
     let disk = rustix::fs::statvfs(dir).cannot_at("measure", dir)?;
     Ok(disk.f_blocks.saturating_sub(disk.f_bfree).saturating_mul(disk.f_frsize))
+}
+
+/// The disk space that files take.
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
+    pub(crate) bytes: u64,
+    /// Whether the deadline has passed before all files were counted.
+    pub(crate) is_partial: bool,
+}
+
+/// Adds up the files below a directory, without those that cannot be read. This blocks.
+pub(crate) fn usage(root: &Path, deadline: Option<Instant>) -> Usage {
+    let mut bytes = 0_u64;
+    let mut directories = vec![root.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in directory.read_dir().into_iter().flatten().flatten() {
+            if deadline.is_some_and(|deadline| Instant::now() > deadline) {
+                return Usage { bytes, is_partial: true };
+            }
+
+            let Ok(found) = entry.metadata() else { continue };
+            bytes = bytes.saturating_add(found.blocks().saturating_mul(BLOCK_BYTES));
+            if found.is_dir() {
+                directories.push(entry.path());
+            }
+        }
+    }
+    Usage { bytes, is_partial: false }
+}
+
+/// Whether two paths are on one file system.
+pub(crate) fn is_same_device(one: &Path, other: &Path) -> bool {
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    device(one) == device(other)
 }
 
 /// Creates a directory that only its owner can enter.

@@ -106,7 +106,7 @@ impl<'a> HostPaths<'a> {
 
         let path = resolve(&path)?;
         let mounts = MountTable::read(self.mount_table)?;
-        if layout::is_same_device(&path, &home) || mounts.is_mount_point(&path) {
+        if disk::is_same_device(&path, &home) || mounts.is_mount_point(&path) {
             return Ok(Some(home));
         }
         layout::work_directory(&path, &mounts).map(Some)

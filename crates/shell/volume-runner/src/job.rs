@@ -84,7 +84,7 @@ impl Job {
         if self.unless_canceled(allowed).await? { Ok(()) } else { Err(Error::canceled()) }
     }
 
-    /// The job's place in its group. A leader of 0.3.0 assigns none, so the job is then alone.
+    /// The job's place in its group. A job that shares no pause has a group of its own.
     pub(crate) async fn take_seat(&self) -> Seat {
         let seat = self.seat.lock().await.take();
         seat.unwrap_or_else(|| Seat::first(self.operation.id))

@@ -10,7 +10,6 @@
 //! *spare* is a temporary volume that receives data, and is then exchanged with the real volume.
 
 mod backup;
-mod compat;
 mod discard;
 mod disk;
 mod download;
@@ -25,6 +24,7 @@ mod moment;
 mod moves;
 mod node;
 mod pause_guard;
+mod pipelines;
 mod queue;
 mod reach;
 mod removal;
@@ -33,6 +33,7 @@ mod restic;
 mod restore;
 mod retention;
 mod runner;
+mod sizes;
 mod snapshot;
 mod snapshot_choice;
 mod state_repository;
@@ -45,6 +46,7 @@ pub use node::Dial;
 pub use pause_guard::GUARD_COMMAND;
 pub use removal::parked::GroupMounts;
 pub use runner::{Config, run};
+pub use sizes::volume_sizes;
 pub use snapshot::server::serve_precopy;
 pub use state_repository::StateRepository;
 pub use volume_replica::precopy::PRECOPY_COMMAND;

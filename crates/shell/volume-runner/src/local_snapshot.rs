@@ -109,6 +109,7 @@ async fn finish(job: &Job) -> Result<()> {
                 pool: directory.join(POOL),
                 cancel: job.cancel.clone(),
                 deadline: None,
+                reserve: 0,
             };
             blocking(move || assemble(&copier)).await.cannot("finish the copy")?;
         }
@@ -141,7 +142,7 @@ async fn prepare(job: &Job, work: &LocalSnapshot) -> Result<Vec<Precopy>> {
         store.write(id, &record).await?;
         disk::create_private(&pool)?;
 
-        let copier = Copier { source, pool, cancel: job.cancel.clone(), deadline };
+        let copier = Copier { source, pool, cancel: job.cancel.clone(), deadline, reserve: 0 };
         copies.push(blocking(|| Precopy::measure(copier)).await.map_err(explain)?);
     }
 
@@ -294,8 +295,13 @@ pub(crate) async fn copy_back(job: &Job, snapshot: OperationId, staging: &Path) 
     let source =
         source.filter(|source| source.is_dir()).ok_or_else(|| Error::new(store::MISSING))?;
 
-    let copier =
-        Copier { source, pool: staging.join(POOL), cancel: job.cancel.clone(), deadline: None };
+    let copier = Copier {
+        source,
+        pool: staging.join(POOL),
+        cancel: job.cancel.clone(),
+        deadline: None,
+        reserve: 0,
+    };
     disk::create_private(&copier.pool)?;
     let copy = move || {
         copier.capture()?;
@@ -350,6 +356,7 @@ mod tests {
             pool: root.join(POOL),
             cancel: CancellationToken::new(),
             deadline: None,
+            reserve: 0,
         };
         Precopy::measure(copier).unwrap()
     }

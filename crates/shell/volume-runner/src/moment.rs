@@ -183,15 +183,30 @@ async fn confirm(volumes: LocalVolumes<'_>, part: &Part, copy: io::Result<()>) -
                 "the copy needs a pause of more than {}s",
                 part.limit.as_secs()
             ))
-            .hint("raise max-pause, use a dump command, or keep the volumes on XFS or Btrfs"));
+            .hint(
+                "give the volume an x-backup with a higher max-pause or a dump command, or keep \
+                 the volumes on XFS or Btrfs",
+            ));
         }
-        copied => copied.cannot("copy the volume")?,
+        copied => copied.map_err(explain_copy_failure)?,
     }
     if writers(volumes, &part.volume).await?.is_empty() {
         Ok(())
     } else {
         Err(Error::new("a container started during the copy").hint("try again"))
     }
+}
+
+/// Describes why a volume could not be copied.
+pub(crate) fn explain_copy_failure(error: io::Error) -> Error {
+    let failure = Error::new(format!("cannot copy the volume: {error}"));
+    if error.kind() != io::ErrorKind::StorageFull {
+        return failure;
+    }
+    failure.hint(
+        "free disk space on the node, or give the volume an x-backup with a dump command or \
+         `how: live`, or x-backup: false",
+    )
 }
 
 #[cfg(test)]
@@ -205,6 +220,7 @@ mod tests {
             pool: <_>::default(),
             cancel: <_>::default(),
             deadline: None,
+            reserve: 0,
         };
         let part = Part { volume: volume.to_owned(), copier, limit: Duration::ZERO, done };
         (part, result)

@@ -32,7 +32,7 @@ use types::writer::ServiceImage;
 use wire::swarm::v1::{self, OperationOrder};
 
 pub(crate) use self::check::{Damage, Reading};
-use self::diagnostics::Diagnostics;
+use self::diagnostics::{Diagnostics, explain};
 use self::epochs::TAG_EPOCH;
 use crate::disk::DATA;
 use crate::error::{Context, Error, Result};
@@ -494,11 +494,11 @@ impl Exit {
             }
             (Some(LOCKED), _) => Err(self.errors.lock()),
             (None, _) => {
-                Err(Error::new(self.errors.lines.pop_back().unwrap_or("restic timed out".into())))
+                Err(explain(self.errors.lines.pop_back().unwrap_or("restic timed out".into())))
             }
             (Some(-1), true) => Err(Error::new("restic was killed by a signal")),
             (Some(code), true) => Err(Error::new(format!("restic exited with code {code}"))),
-            (Some(_), false) => Err(Error::new(self.errors.text())),
+            (Some(_), false) => Err(explain(self.errors.text())),
         }
     }
 }

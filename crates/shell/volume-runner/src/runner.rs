@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use executor::Executor;
-use rpc::compat;
 use rpc::v1::backups_client::BackupsClient;
 use tokio::sync::{Mutex, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -136,11 +135,8 @@ impl Runner {
 
     async fn listen(&mut self, channel: Option<Channel>) -> ! {
         while let Some(channel) = channel.clone() {
-            match self.read_orders(channel).await {
-                // The leader runs an older version. A leader change starts a new session.
-                Err(status) if compat::is_unknown_call(&status) => break,
-                Err(status) => tracing::debug!(error = status.message(), "cannot watch operations"),
-                Ok(()) => {}
+            if let Err(status) = self.read_orders(channel).await {
+                tracing::debug!(error = status.message(), "cannot watch operations");
             }
             sleep(RETRY_DELAY).await;
         }

@@ -29,7 +29,7 @@ use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
 
 use self::manifest::Record;
-use crate::disk::ensure_free_space;
+use crate::disk::ensure_free_space_above;
 use crate::error::CANCELED;
 use crate::host_path::FILE_ENTRY;
 
@@ -61,6 +61,8 @@ pub(crate) struct Copier {
     pub(crate) cancel: CancellationToken,
     /// Work fails with [`ErrorKind::TimedOut`] after this.
     pub(crate) deadline: Option<Instant>,
+    /// How many bytes of the disk stay free, if that is more than usual.
+    pub(crate) reserve: u64,
 }
 
 /// An open directory entry. It is not affected if a task renames the path or replaces it with a
@@ -301,7 +303,7 @@ impl Copier {
             return Ok(());
         }
 
-        ensure_free_space(&self.pool, meta.blocks() * 512)?;
+        ensure_free_space_above(&self.pool, meta.blocks() * 512, self.reserve)?;
         let mut offset = 0;
         while offset < meta.len() {
             self.check(0)?;
@@ -405,6 +407,7 @@ mod tests {
             pool: dir.path().join("pool"),
             cancel: CancellationToken::new(),
             deadline: None,
+            reserve: 0,
         };
         let settled = tick(dir.path());
         copier.prefetch_entry(&copier.source, settled, 0).unwrap();

@@ -82,7 +82,7 @@ volumes: {data: {x-backup: disk}}";
 
 #[test]
 #[ignore = "soak: runs restic, and deploys a project twice"]
-fn files_outside_every_mount_are_missing_until_the_project_has_a_backup() -> Result<()> {
+fn files_outside_every_mount_wait_for_the_schedule_until_the_project_has_a_backup() -> Result<()> {
     let services = "services:
   db: {<<: *base, command: sleep 900, volumes: ['logs:/logs']}
 volumes: {logs: {x-backup: disk}}";
@@ -91,8 +91,7 @@ volumes: {logs: {x-backup: disk}}";
     };
     let inner = image_volume();
     run(&shop, "echo first > /var/db/rows")?;
-    shop.says(STATUS, &format!("{inner}=missing"))?;
-    shop.says("alert ls", "the backups leave out /var/db of service shop_db")?;
+    shop.says(STATUS, &format!("{inner}=pending"))?;
 
     let containers = || shop.cluster.rig()?.containers(2, "shop_db");
     let before = containers()?;

@@ -7,31 +7,23 @@ use types::copies::{DrillPhase, Verdict};
 use wire::swarm::v1::{DrillStatus, ListDrillsRequest, StartDrillRequest};
 
 use crate::client::{Client, call};
-use crate::compose::previews::explain;
 use crate::error::{CliError, Result};
 use crate::out::{self, human};
 use crate::wait::Wait;
 
 const POLL_PERIOD: Duration = Duration::from_millis(500);
 
-async fn fetch(client: &Client) -> Result<Vec<DrillStatus>> {
+/// Returns the drills of all projects.
+pub(super) async fn list(client: &Client) -> Result<Vec<DrillStatus>> {
     let listed = call("list the drills", client.copies().list_drills(ListDrillsRequest {})).await;
     Ok(listed?.drills)
-}
-
-/// Returns the drills of all projects. An older manager has none.
-pub(super) async fn list(client: &Client) -> Result<Vec<DrillStatus>> {
-    match fetch(client).await {
-        Err(error) if error.is_unimplemented() => Ok(Vec::new()),
-        listed => listed,
-    }
 }
 
 /// Starts a drill, and follows it to its end.
 pub(super) async fn run(client: &Client, project: String, detach: bool) -> Result<()> {
     let attempt = format!("drill project {project}");
     let request = StartDrillRequest { stack: project.clone() };
-    let started = call(&attempt, client.copies().start_drill(request)).await.map_err(explain)?;
+    let started = call(&attempt, client.copies().start_drill(request)).await?;
     if detach {
         return out::print(&format!("drill {} of project {project} has started", started.number));
     }
@@ -69,7 +61,7 @@ async fn follow(client: &Client, mut drill: DrillStatus) -> Result<DrillStatus> 
         }
         wait.pause().await;
 
-        let all = wait.ask(|| fetch(client)).await?;
+        let all = wait.ask(|| list(client)).await?;
         let is_same =
             |one: &DrillStatus| one.project == drill.project && one.number == drill.number;
         match all.into_iter().find(is_same) {

@@ -62,7 +62,8 @@ pub(super) async fn run(client: &Client, args: &KitArgs) -> Result<()> {
 }
 
 fn read(path: &Path) -> std::result::Result<Kit, String> {
-    let text = input::decode_lossy(&input::bytes(path).map_err(|error| error.to_string())?);
+    let bytes = input::bytes(path).map_err(|error| error.to_string())?;
+    let text = text::decode_lossy(&bytes);
     if !Kit::is_in(&text) {
         return Err("it is not a kit".to_owned());
     }

@@ -141,8 +141,7 @@ async fn start(
         answer => answer?,
     };
     if !request.abandoned_node_id.is_empty() {
-        // This only shortens the wait for the new task. A deployer may not call it, and an older
-        // leader lacks it.
+        // This only shortens the wait for the new task. A deployer may not call it.
         let _optional = abandon(client, &request.abandoned_node_id).await;
     }
     Ok(started)

@@ -35,7 +35,7 @@ fn age(nanos: u64) -> String {
     }
 }
 
-fn subject(volume: &str, slot: u64) -> String {
+pub(super) fn subject(volume: &str, slot: u64) -> String {
     match (volume, slot) {
         ("", _) => "(cluster state)".to_owned(),
         (_, ..=1) => volume.to_owned(),
@@ -146,8 +146,7 @@ async fn list_health(client: &Client) -> Result<Vec<BackupHealth>> {
     call("read the status of backups", collect(opened)).await
 }
 
-/// Returns the health of all backups, or an empty list if the request times out or fails, as it
-/// does on an older leader.
+/// Returns the health of all backups, or an empty list if the request times out or fails.
 pub(crate) async fn health(client: &Client) -> Vec<BackupHealth> {
     let listed = tokio::time::timeout(HEALTH_TIMEOUT, list_health(client)).await;
     listed.ok().and_then(Result::ok).unwrap_or_default()
@@ -159,6 +158,7 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
     let row = |health: &BackupHealth| {
         let drill = drills.iter().find(|drill| drill.volumes.contains(&health.volume));
         let held_until = Some(health.held_until_ns).filter(|nanos| *nanos > 0);
+        let size = (health.last_success_ns > 0).then(|| human::bytes(health.last_bytes));
         json!({
             "ID": subject(&health.volume, health.slot),
             "Volume": subject(&health.volume, health.slot),
@@ -168,6 +168,8 @@ pub(super) async fn status(client: &Client, args: &ListArgs) -> Result<()> {
             "KeepAtLeast": health.floor,
             "HeldUntil": held_until.map(time).unwrap_or_default(),
             "LastBackup": age(health.last_success_ns),
+            "Size": size.unwrap_or_default(),
+            "Default": health.is_default,
             "LastCheck": age(health.last_check_ns),
             "LastVerified": age(health.last_verified_ns),
             "LastDrill": super::drill::last_pass(drill),
@@ -232,7 +234,7 @@ pub(crate) fn warn(all: &[BackupHealth]) {
     print_problems(all.iter().filter(|health| !SETBACKS.contains(&health.problem.as_str())));
 }
 
-fn print_problems<'a>(all: impl Iterator<Item = &'a BackupHealth>) {
+pub(super) fn print_problems<'a>(all: impl Iterator<Item = &'a BackupHealth>) {
     let mut affected = all.filter(|health| !health.problem.is_empty());
     for health in affected.by_ref().take(PROBLEMS_MAX) {
         out::note_with_hints(&format!("warning: {}", health.message));

@@ -6,7 +6,6 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use manager_client::credentials_file;
 use serde_json::json;
-use types::level::{BACKUP_CHECKS, UNDELETE};
 use wire::swarm::v1::start_operation_request::Kind;
 use wire::swarm::v1::{self as pb, TargetChanges};
 
@@ -21,7 +20,7 @@ use crate::{input, out};
 /// Commands for backup targets.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Add and test a target, and print its password
+    /// Add and test a target, and print its password; the first one backs up all volumes
     Add {
         /// File with the password of existing backups, or "-" (default: generate one)
         #[arg(long, value_name = "FILE")]
@@ -95,23 +94,6 @@ pub(crate) struct SettingsArgs {
 }
 
 impl SettingsArgs {
-    /// Rejects a flag that an older leader would ignore.
-    async fn check_level(&self, client: &Client) -> Result<()> {
-        let (flag, value, level) = match (&self.keep_at_least, &self.check_cron) {
-            (Some(floor), _) if floor != "0" => ("keep-at-least", floor, UNDELETE),
-            (_, Some(cron)) => ("check-cron", cron, BACKUP_CHECKS),
-            _ => return Ok(()),
-        };
-
-        let mut cluster = client.cluster();
-        let status = call("read the feature level", cluster.status(pb::StatusRequest {})).await?;
-        if status.feature_level < level {
-            let why = format!("it needs feature level {level}; upgrade all managers");
-            return Err(CliError::flag(flag, value, why));
-        }
-        Ok(())
-    }
-
     fn changes(self) -> Result<TargetChanges> {
         let read = |path: PathBuf| {
             let unreadable =
@@ -145,7 +127,6 @@ fn text_of(path: &Path) -> Result<String> {
 pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
     match command {
         Command::Add { password_file, settings, name, location } => {
-            settings.check_level(client).await?;
             let password = password_file.as_deref().map(text_of).transpose()?;
             let request = pb::AddTargetRequest {
                 name,
@@ -156,7 +137,6 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
             add(client, request).await
         }
         Command::Update { settings, name } => {
-            settings.check_level(client).await?;
             let changes = settings.changes()?;
             let has_credentials = !changes.credentials.is_empty();
             update(client, &name, changes, false).await?;
@@ -211,6 +191,7 @@ async fn add(client: &Client, request: pb::AddTargetRequest) -> Result<()> {
 
     update(client, &name, TargetChanges::default(), true).await?;
     if !is_read_only {
+        super::defaults::announce(client, &name).await;
         super::kit::remind();
     }
     Ok(())

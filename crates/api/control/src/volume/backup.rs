@@ -15,12 +15,13 @@ use types::backup::{
     CLUSTER_REPOSITORY, Method, PAUSE_MAX, REPOSITORIES_MAX, SNAPSHOTS_MAX, volume_of_repository,
 };
 use types::claim::{PIN_LABEL, is_volume_name};
-use types::level::{BACKUP_CHECKS, BACKUPS};
+use types::generation::COPY_RECORDS_MAX;
 use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::writer::{ServiceImage, WRITERS_MAX};
 use types::{Entropy, NodeId, Operation, OperationId, ServiceSpec, Timestamp};
 use volume_operations::{
     BackupSettings, MoveRequest, OperationRequest, Refusal, RequestKind, RestoreRequest,
+    empty_backups,
 };
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::start_operation_request::Kind as WireKind;
@@ -69,7 +70,6 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec, mode: CheckMode) -> Resul
             continue;
         };
 
-        crud::require_level(state, BACKUPS, "a backup")?;
         if spec.mode.is_global() || mount.volume_flag(PIN_LABEL) == Some(false) {
             let cause = format!("volume {volume:?} is not pinned, so it cannot be backed up");
             return refuse(cause, "use a replicated service, and leave out x-pin: false");
@@ -99,10 +99,6 @@ pub fn start(
     }
 
     let state = draft.state();
-    crud::require_level(state, BACKUPS, "a backup")?;
-    if request.kind() == WireKind::Verify {
-        crud::require_level(state, BACKUP_CHECKS, "verifying a backup")?;
-    }
 
     // The wire format has 0 and the empty string for what is not set.
     let has_slot = request.slot > 0 && !request.volume.is_empty();
@@ -196,8 +192,6 @@ fn start_move(
     request: &pb::StartOperationRequest,
     id: OperationId,
 ) -> Result<pb::OperationStatus> {
-    crud::require_level(draft.state(), BACKUPS, "moving a volume")?;
-
     let request = MoveRequest {
         volume: parse_volume_name(&request.volume)?.unwrap_or_default(),
         slot: Some(request.slot).filter(|slot| *slot > 0),
@@ -300,11 +294,6 @@ pub fn report(
 
     let phase = request.phase().into();
     let mut outcome = truncate_outcome(request.outcome.unwrap_or_default().into());
-    if draft.state().feature_level() < types::level::COPY_GENERATIONS {
-        for snapshot in &mut outcome.snapshots {
-            snapshot.origin.clear();
-        }
-    }
 
     // Only a listing needs these names, and only managers list.
     if !matches!(operation.work, OperationKind::List) {
@@ -321,6 +310,24 @@ pub fn report(
     actions.into_iter().try_for_each(|action| crud::run(draft, action))?;
 
     if has_succeeded { super::removal::finish(draft, &operation) } else { Ok(()) }
+}
+
+/// Returns the empty backups for whose volumes a node must report when they get data.
+pub(super) fn empty_backups(state: &State, node: NodeId) -> Vec<pb::EmptyBackup> {
+    let watched = empty_backups::watched_by(state, node).take(COPY_RECORDS_MAX);
+    watched
+        .map(|backup| pb::EmptyBackup { id: backup.id.to_string(), volume: backup.volume.clone() })
+        .collect()
+}
+
+/// Stores that the volumes of some of those backups have data now.
+pub(super) fn report_outgrown(draft: &mut Draft, node: NodeId, ids: &[String]) -> Result<()> {
+    for id in ids.iter().take(COPY_RECORDS_MAX).filter_map(|id| id.parse().ok()) {
+        if let Some(action) = empty_backups::outgrow(draft.state(), node, id) {
+            crud::run(draft, action)?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks that a node takes part in an active move. Returns the move's ID, and whether the node is
@@ -441,14 +448,23 @@ fn describe_health(
     health: volume_operations::BackupStatus,
     now: Timestamp,
 ) -> pb::BackupHealth {
-    let change = volume_operations::SettingsChange::of(state, &health.volume);
+    // A deployer cannot change the retention of default backups, so nothing holds them.
+    let change = if health.is_default {
+        None
+    } else {
+        volume_operations::SettingsChange::of(state, &health.volume)
+    };
     let held_until = change.and_then(|change| change.held_until(state.cluster_time(now)));
     let (problem, message) = health
         .problem
         .map(|problem| (problem.kind.to_owned(), problem.message))
         .unwrap_or_default();
+    let claim = state.claim(&health.volume, health.slot);
 
     pb::BackupHealth {
+        node_id: claim.map_or_default(|claim| claim.node.to_string()),
+        is_default: health.is_default,
+        last_bytes: health.last_bytes,
         volume: health.volume,
         slot: health.slot,
         target: health.target,

@@ -2,7 +2,6 @@
 
 use docker_cli::spec::build::container_mut;
 use types::container::{Mount, MountKind};
-use types::level::{NEWEST, SINGLE_COPIES};
 use wire::api::ServiceSpec;
 
 use super::Dir;
@@ -43,16 +42,19 @@ pub(super) fn mounts(stack: &Stack) -> Vec<String> {
     lines
 }
 
-/// The specs that a release without copies deploys for a file.
+/// The specs of a file whose mounts have Swarm's placement.
+///
+/// Stored by 0.3.0, which had no copies.
 fn deployed_earlier(file: &str) -> Vec<ServiceSpec> {
     let mut stack = stack(file);
-    stack.place(&[], SINGLE_COPIES - 1).unwrap();
+    stack.defaults.is_compose = false;
+    stack.place(&[]).unwrap();
     stack.services.into_iter().map(|s| s.spec).collect()
 }
 
 fn deployed_again(file: &str, deployed: &[ServiceSpec]) -> Stack {
     let (mut stack, deployed) = (stack(file), Vec::from_iter(deployed));
-    stack.place(&deployed, NEWEST).unwrap();
+    stack.place(&deployed).unwrap();
     stack
 }
 
@@ -283,11 +285,11 @@ volumes: {{v: }}"
 }
 
 #[test]
-fn a_project_backup_says_what_it_leaves_out_and_leaves_anchors_alone() {
+fn a_project_backup_refuses_a_path_that_was_deployed_unpinned_and_leaves_anchors_alone() {
     let file = "\nservices: {db: {IMAGE, volumes: ['/srv/db:/db']}}";
     let kept = deployed_again(&format!("x-backup: nas{file}"), &deployed_earlier(file));
     assert_eq!(mounts(&kept), ["db:/db bind"]);
-    assert_warns(&kept, &["so it is not backed up"]);
+    assert!(kept.check_backups().unwrap_err().to_string().contains("it is not pinned"));
     for (top, warnings) in [
         ("{image: restic}", &[][..]),
         ("{to: nas, command: pg_dump}", &["is not applied"]),
@@ -297,6 +299,57 @@ fn a_project_backup_says_what_it_leaves_out_and_leaves_anchors_alone() {
         assert_eq!(mounts(&stack), ["db:/db copies=one"]);
         assert_warns(&stack, warnings);
     }
+}
+
+#[test]
+fn a_project_backup_covers_each_mount_with_data_or_fails() {
+    let check = |service: &str, volume: &str| {
+        let file = format!(
+            "x-backup: nas\nservices: {{a: {{IMAGE, {service}}}}}\nvolumes: {{v: {volume}}}"
+        );
+        stack(&file).check_backups().map_err(|error| error.to_string())
+    };
+    let global = |mount: &str| format!("deploy: {{mode: global}}, volumes: [{mount}]");
+    let plain = "volumes: ['v:/v']";
+    let nfs = "{driver_opts: {type: nfs, o: addr=nas, device: ':/v'}}";
+
+    for (service, volume, cause) in [
+        (global("'v:/v'").as_str(), "{}", "a global service"),
+        (global("'/srv/a:/a'").as_str(), "{}", "a global service"),
+        (
+            "volumes: [{type: bind, source: /srv/a, target: /a, x-copies: shared}]",
+            "{}",
+            "not pinned",
+        ),
+        (plain, "{x-pin: false}", "not pinned"),
+        (plain, nfs, "network storage"),
+    ] {
+        let error = check(service, volume).unwrap_err();
+        assert!(error.contains("cannot cover") && error.contains(cause), "{error}");
+    }
+
+    let without_data = "'v:/v:ro', '/var/run/docker.sock:/s', '/:/host', '/tmp/a:/a'";
+    assert_eq!(check(plain, "{}"), Ok(()));
+    assert_eq!(check(&global(without_data), "{}"), Ok(()));
+    assert_eq!(check(&global("'v:/v'"), "{x-backup: false}"), Ok(()));
+}
+
+#[test]
+fn what_has_no_labels_is_excluded_from_backups_by_its_service() {
+    let exclusions = |file: &str| {
+        let stack = stack(file);
+        assert_warns(&stack, &[]);
+        assert!(stack.check_backups().is_ok());
+        stack.backup_exclusions(&stack.services[0])
+    };
+    let file = |keys: &str| {
+        let mount = format!("{{type: bind, source: /srv/a, target: /a, {keys}}}");
+        format!("services: {{a: {{IMAGE, deploy: {{mode: global}}, volumes: [{mount}]}}}}")
+    };
+
+    assert_eq!(exclusions(&file("")), None);
+    assert_eq!(exclusions(&file("x-backup: false")).unwrap(), "/a");
+    assert_eq!(exclusions(&format!("x-backup: false\n{}", file(""))).unwrap(), "/");
 }
 
 #[test]
@@ -315,9 +368,6 @@ fn contradictions_and_unknown_values_are_refused() {
         let error = load(&file(a, b), &Options::default()).unwrap_err();
         assert!(error.to_string().contains(why), "{error}");
     }
-    let mut chosen = stack(&file("x-copies: one", "x-pin: true"));
-    let error = chosen.place(&[], SINGLE_COPIES - 1).unwrap_err();
-    assert!(error.to_string().contains("needs feature level"), "{error}");
 }
 
 #[test]

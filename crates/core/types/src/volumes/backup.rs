@@ -38,6 +38,10 @@ pub mod label {
 /// lines of `KEY=VALUE`. A deploy derives it from the `x-backup` of the project.
 pub const PROJECT_LABEL: &str = "swarmctl.backup";
 
+/// Service label: paths in the container, separated by commas. The data at and below them gets no
+/// default backups. It is the way to opt out for what has no labels, such as a bind mount.
+pub const EXCLUDE_LABEL: &str = "swarmctl.backup.exclude";
+
 /// The start of the message of a backup that has succeeded without some files of its containers.
 pub const INCOMPLETE_PREFIX: &str = "it lacks ";
 
@@ -110,6 +114,8 @@ pub struct Target {
     pub is_confirmed: bool,
     /// Whether the target serves only restores.
     pub is_read_only: bool,
+    /// Since when it backs up the volumes that name no target; zero unless it does.
+    pub default_since: Timestamp,
 }
 
 impl Target {
@@ -120,7 +126,12 @@ impl Target {
 
     /// Whether the cluster state is backed up to it without a request.
     pub fn gets_cluster_state(&self) -> bool {
-        self.has_cluster_state && self.is_confirmed && !self.is_read_only
+        self.has_cluster_state && self.is_writable()
+    }
+
+    /// Whether backups can be taken to it.
+    pub fn is_writable(&self) -> bool {
+        self.is_confirmed && !self.is_read_only
     }
 
     /// The schedule of repository checks, unless they are turned off.
@@ -200,9 +211,6 @@ impl Retention {
 
     /// The floor of new targets.
     pub const FLOOR_DEFAULT: Self = Self([0, 24, 3, 0, 0, 0]);
-
-    /// The retention that deletes nothing.
-    pub const EVERYTHING: Self = Self([65_535, 0, 0, 0, 0, 0]);
 
     /// Returns the retention that keeps each backup which this one or `floor` keeps.
     #[must_use]

@@ -92,7 +92,7 @@ pub fn node_path(mount: &Mount) -> Option<&str> {
 }
 
 /// Returns the source that the compose file gives a mount, if that is inside the project.
-pub(crate) fn project_path(mount: &Mount) -> Option<PathBuf> {
+pub(super) fn project_path(mount: &Mount) -> Option<PathBuf> {
     let root = Path::new(mount.volume_label(seed::DIRECTORY_LABEL)?.strip_prefix("./")?);
     match subpath(mount) {
         "" | seed::FILE => Some(root.to_owned()),

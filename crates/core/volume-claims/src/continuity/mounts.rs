@@ -11,7 +11,6 @@ use super::{
     Author, deployers, drops_image_label, holds_data, is_same_data, keep_stop_first, mount_at,
     mounts_data, mounts_of, node_path, protection,
 };
-use crate::compat;
 
 /// Stands for the slot in the name that `compose up` gives an anonymous volume.
 const SLOT: &str = "{{.Task.Slot}}";
@@ -34,7 +33,7 @@ pub(super) fn keep_unchanged(current: &ServiceSpec, wanted: &mut ServiceSpec, au
             continue;
         };
 
-        let is_unchanged = compat::is_same_project_path(mount, successor, author)
+        let is_unchanged = is_same_project_path(mount, successor, author)
             || (is_rebuilt && is_other_conversion(mount, successor));
         if is_unchanged && !is_same_data(mount, successor) {
             let mut kept = Mount { readonly: successor.readonly, ..mount.clone() };
@@ -44,8 +43,16 @@ pub(super) fn keep_unchanged(current: &ServiceSpec, wanted: &mut ServiceSpec, au
     }
 }
 
-/// Returns whether `successor` is what `stack deploy` or an earlier `compose up` makes of
-/// the entry that `mount` comes from.
+/// Returns whether two mounts stand for one path in the project. A stored spec may have another
+/// volume for that path than a deploy chooses today.
+fn is_same_project_path(mount: &Mount, successor: &Mount, author: Author<'_>) -> bool {
+    // If a deploy has switched the volume, a rollback is the way to return to the data.
+    let is_rollback = matches!(author, Author::Rollback { .. });
+    !is_rollback && project_path(mount).is_some_and(|path| Some(path) == project_path(successor))
+}
+
+/// Returns whether `successor` is what another deploy command makes of the entry that `mount`
+/// comes from.
 fn is_other_conversion(mount: &Mount, successor: &Mount) -> bool {
     if let Some(path) = project_path(mount) {
         return project_path(successor).is_none()

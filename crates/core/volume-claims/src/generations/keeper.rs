@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use cluster_state::{Action, Change, Guard, Plan, State, Step};
 use types::data_history::DataHistory;
 use types::generation::Generation;
-use types::level::COPY_GENERATIONS;
 use types::task::Eviction;
 use types::{Claim, ClaimId, Task, TaskState, Timestamp};
 
@@ -68,9 +67,7 @@ impl GenerationKeeper {
             Change::Cluster(diff) => {
                 let new = diff.latest();
                 self.is_all_stale |= diff.old.as_ref().is_none_or(|old| {
-                    old.feature_level != new.feature_level
-                        || old.recoveries != new.recoveries
-                        || old.volume_policy != new.volume_policy
+                    old.recoveries != new.recoveries || old.volume_policy != new.volume_policy
                 });
             }
             Change::Node(_) => self.is_waiting_stale = true,
@@ -82,9 +79,6 @@ impl GenerationKeeper {
     pub fn plan(&mut self, view: &State, now: Timestamp) -> Plan {
         self.mark_affected_claims(view);
         let mut plan = Plan::default();
-        if view.feature_level() < COPY_GENERATIONS {
-            self.claims.clear();
-        }
 
         // A step may be dropped, so a claim stays marked until it needs no step.
         let mut unsettled = Vec::new();

@@ -5,7 +5,6 @@
 
 use cluster_state::State;
 use types::generation::{CopyRecord, Generation};
-use types::level::RESUMED_COPIES;
 use types::{Claim, Inventory, NodeId};
 
 use super::{NewerCopy, has_rejoined_with_copy, is_protected, is_stale, newer_copy, record_on};
@@ -14,9 +13,9 @@ use super::{NewerCopy, has_rejoined_with_copy, is_protected, is_stale, newer_cop
 const FIRST_EPOCH: u64 = 1;
 
 /// Returns the [`CopyRecord::resumed_in`] of the claimed copy.
-pub(super) fn epoch_to_record(view: &State, claim: &Claim) -> u64 {
+pub(super) fn epoch_to_record(claim: &Claim) -> u64 {
     let epoch = claim.generation.epoch;
-    if epoch > FIRST_EPOCH && view.feature_level() >= RESUMED_COPIES { epoch } else { 0 }
+    if epoch > FIRST_EPOCH { epoch } else { 0 }
 }
 
 /// Whether only an operator may give up a resumed copy. The replication group decides for a

@@ -3,16 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_state::{Action, Draft, Key, Step};
+use cluster_state::{Action, Key, Step};
 use test_state::specs::{self, EditSpec};
 use test_state::{World, mounts, node_id as node};
 use types::claim::VolumePolicy;
 use types::entropy::SeededEntropy;
 use types::generation::{ReportedGenerations, is_origin, is_restored, is_same_claim};
-use types::{
-    ClaimId, Cluster, ClusterId, Meta, Node, NodeState, Service, ServiceId, Task, TaskId,
-    TaskState, Timestamp,
-};
+use types::{ClaimId, Cluster, Meta, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState};
 
 use super::*;
 
@@ -32,11 +29,7 @@ test_state::extends_world!(Copies);
 
 impl Copies {
     fn new() -> Self {
-        Self::at_level(COPY_GENERATIONS)
-    }
-
-    fn at_level(level: u32) -> Self {
-        let mut world = World::at_level(level, 3);
+        let mut world = World::at_level(types::level::NEWEST, 3);
         let spec = specs::service("db").with_mount(mounts::volume("data", &[]));
         let service = Service::new(ServiceId::MIN, spec);
         let mut task = Task::new(TaskId::MIN, service.spec.clone());
@@ -356,22 +349,4 @@ fn a_failover_starts_a_new_generation_and_a_new_origin() {
     world.commit(vec![step]);
     assert!(world.claim().generation.number > before.generation.number);
     assert_ne!(world.claim().origin(), before.origin());
-}
-
-#[test]
-fn level_3_stores_no_generation() {
-    let cluster = Cluster {
-        feature_level: COPY_GENERATIONS - 1,
-        ..Cluster::new(ClusterId::MIN, <_>::default())
-    };
-    let mut draft = Draft::new(&State::default(), Timestamp::from_secs(1));
-    let objects = [cluster.into(), first_claim(1).into()];
-    draft.add(Step::together(objects.map(Action::Create))).unwrap();
-    let state = draft.state().clone();
-    let plan = GenerationKeeper::new(&state, state.time()).plan(&state, state.time());
-    assert_eq!(plan.steps, []);
-    let mut claim = Claim::clone(state.claim("data", 1).unwrap());
-    assert_eq!(pinned_generation(&state, &claim, node(2), true), Generation::default());
-    claim.generation.number = 1;
-    assert!(draft.add(Step::unguarded(Action::Update(claim.into()))).is_err());
 }

@@ -56,9 +56,7 @@ pub fn may_precede_its_snapshot(view: &State, task: &Task) -> bool {
         || spec.options.snapshot == Some(true)
         || OneOff::of(spec).is_some();
 
-    may_get_snapshot
-        && view.feature_level() >= types::level::WRITERS
-        && newest_release(view, spec).is_some()
+    may_get_snapshot && newest_release(view, spec).is_some()
 }
 
 /// Returns the snapshot that keeps a task from starting. Only the newest one of its service counts.

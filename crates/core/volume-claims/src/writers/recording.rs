@@ -21,9 +21,6 @@ pub(crate) fn may_write_remotely(spec: &ServiceSpec) -> bool {
 
 /// Returns the claims whose records change because of a task.
 pub(crate) fn changed_claims(view: &State, task: &Task) -> Vec<Claim> {
-    if view.feature_level() < types::level::WRITERS {
-        return Vec::new();
-    }
     let Some(writer) = writer_of(view, task) else {
         return Vec::new();
     };

@@ -21,16 +21,9 @@ const RETAKES_MAX: usize = 3;
 const RETURN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// Returns the actions that begin a snapshot again, if that is possible.
-pub(super) fn actions(
-    view: &State,
-    snapshot: &Snapshot<'_>,
-    entropy: &mut dyn Entropy,
-) -> Option<Vec<Action>> {
+pub(super) fn actions(snapshot: &Snapshot<'_>, entropy: &mut dyn Entropy) -> Option<Vec<Action>> {
     let is_exhausted = |part: &Part<'_>| part.work.earlier_attempts.len() >= RETAKES_MAX;
-    if view.feature_level() < types::level::WRITERS
-        || !snapshot.is_pending()
-        || snapshot.parts.iter().any(is_exhausted)
-    {
+    if !snapshot.is_pending() || snapshot.parts.iter().any(is_exhausted) {
         return None;
     }
 
@@ -63,7 +56,7 @@ pub(super) fn after_restart(
         snapshot.parts.iter().any(|other| other.operation.id == part.operation.id)
     };
     let snapshot = Snapshot::of_release(view, part.work.release).into_iter().find(has_part);
-    snapshot.and_then(|snapshot| actions(view, &snapshot, entropy)).unwrap_or_default()
+    snapshot.and_then(|snapshot| actions(&snapshot, entropy)).unwrap_or_default()
 }
 
 /// Whether a snapshot waits for the node of a part, which is down.

@@ -14,7 +14,7 @@ impl World {
         world
     }
 
-    fn edit_target(&mut self, edit: impl FnOnce(&mut Target)) {
+    pub(super) fn edit_target(&mut self, edit: impl FnOnce(&mut Target)) {
         let mut target = Target::clone(self.state.target("offsite").unwrap());
         edit(&mut target);
         self.write(vec![Action::Update(target.into())]);
@@ -112,25 +112,6 @@ fn a_read_only_target_and_one_without_checks_are_left_alone() {
         world.wait(2 * HOUR);
         assert_eq!(world.state.operations().len(), 1);
     }
-}
-
-#[test]
-fn a_cluster_at_level_3_stores_neither_checks_nor_their_findings() {
-    let mut world = World::new(&[("to", "offsite"), ("cron", "@yearly")], false);
-    world.edit_target(|target| target.check_cron.clear());
-    let (state, mut objects) = (std::mem::take(&mut world.state), Vec::new());
-    let mut cluster = Cluster::clone(state.cluster().unwrap());
-    cluster.feature_level = 3;
-    objects.push(cluster.into());
-    objects.extend(state.nodes().iter().map(|one| Node::new(one.id, <_>::default()).into()));
-    objects.push(Target::clone(state.target("offsite").unwrap()).into());
-    objects.push(Service::clone(state.services().get(ServiceId::MIN).unwrap()).into());
-    objects.push(Claim::clone(state.claim("data", 1).unwrap()).into());
-    world.write(objects.into_iter().map(Action::Create).collect());
-    let backup = world.ends(Phase::Done, Integrity::Damaged);
-    assert_eq!(world.get(backup.id).outcome.integrity, Integrity::Unknown);
-    world.wait(8 * 24 * HOUR);
-    assert_eq!(world.state.operations().len(), 1);
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use types::backup::Snapshot;
 use types::data_history::{Cause, HistoryReport, Position, number_at};
-use types::level::DATA_HISTORY;
 
 use super::*;
 
@@ -22,7 +21,7 @@ impl World {
 
     /// Returns the position that the node of an operation gives it.
     fn position_of(&self, id: OperationId) -> Position {
-        known_history(&self.state, self.get(id), "data", 1).unwrap_or_default().next
+        known_history(&self.state, self.get(id), "data", 1).next
     }
 
     /// Lets the active backup or a new one store a snapshot, and returns that.
@@ -247,17 +246,6 @@ fn a_manager_learns_from_the_repository_that_its_state_has_gone_back_too() {
 
     world.accepts();
     assert!(world.data_claim().generation.number > forgotten.generation);
-}
-
-#[test]
-fn nothing_is_stored_below_the_level() {
-    let mut world = World::at_level(DATA_HISTORY - 1, &[("to", "offsite")], false);
-    world.wait(SECOND);
-    let good = world.stores("good", 9);
-    world.starts_empty();
-    world.restores(&good);
-
-    assert_eq!(world.data_claim().history, <_>::default());
 }
 
 #[test]

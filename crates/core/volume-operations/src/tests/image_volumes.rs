@@ -32,7 +32,7 @@ impl World {
         world
     }
 
-    fn edit_spec(&mut self, edit: impl FnOnce(&mut ServiceSpec)) {
+    pub(super) fn edit_spec(&mut self, edit: impl FnOnce(&mut ServiceSpec)) {
         let mut service = Service::clone(self.state.services().get(ServiceId::MIN).unwrap());
         edit(std::sync::Arc::make_mut(&mut service.spec));
         let mut task = self.task().clone();
@@ -49,24 +49,34 @@ impl World {
 }
 
 #[test]
-fn files_that_the_backups_leave_out_are_a_problem() {
+fn an_image_volume_outside_every_mount_gets_default_backups_while_it_holds_files() {
     let mut world = World::with_image_volume(&DAILY, OUTSIDE);
-    assert_eq!(world.problems(), ["missing"]);
-    let problem = health(&world.state, world.now).pop().unwrap().problem.unwrap();
-    assert!(problem.message.starts_with("the backups leave out /var/lib/dbx of service db: "));
+    assert_eq!(world.active(), []);
+    world.wait(3 * HOUR - MINUTE);
+    world.finishes_after(MINUTE, &["data", &image_volume_at(OUTSIDE)]);
 
     world.report_empty(OUTSIDE);
-    assert!(world.problems().is_empty());
+    world.wait(23 * HOUR);
+    world.finishes_after(HOUR, &["data"]);
 }
 
 #[test]
-fn nothing_is_missing_if_the_user_wants_no_backup_of_the_files() {
+fn an_image_volume_gets_no_backup_if_the_user_wants_none_of_its_files() {
+    let is_scheduled = |world: &World, path: &str| {
+        health(&world.state, world.now).iter().any(|status| status.volume == image_volume_at(path))
+    };
+
     let dump = [("to", "offsite"), ("command", "dump")];
-    for labels in [&[][..], &[("to", "")][..], &dump[..]] {
-        let world = World::with_image_volume(labels, INSIDE);
-        assert!(world.problems().is_empty(), "{labels:?}");
-        assert!(world.active().iter().all(|backup| backup.volume == "data"), "{labels:?}");
+    for labels in [&[("to", "")][..], &dump[..]] {
+        assert!(!is_scheduled(&World::with_image_volume(labels, INSIDE), INSIDE), "{labels:?}");
     }
+
+    let mut world = World::with_image_volume(&[], OUTSIDE);
+    assert!(is_scheduled(&world, OUTSIDE));
+    world.edit_spec(|spec| {
+        spec.annotations.labels.insert(types::backup::EXCLUDE_LABEL.into(), OUTSIDE.into());
+    });
+    assert!(!is_scheduled(&world, OUTSIDE));
 }
 
 #[test]

@@ -146,7 +146,7 @@ fn a_host_path_is_not_given_to_a_node_that_would_take_it_for_an_ordinary_volume(
     assert_eq!(host_paths::definition(&world.state, "data"), Some(&options));
     for upgraded in [2, 3] {
         for refused in [world.move_to(Some(3)), world.restore(3, None)] {
-            assert!(refused.unwrap_err().hint.contains("upgrade the node"));
+            assert!(refused.unwrap_err().hint.contains("with a Docker Engine"));
         }
         let mut next = Node::clone(world.state.nodes().get(node(upgraded)).unwrap());
         let mut description = types::node::NodeDescription::default();

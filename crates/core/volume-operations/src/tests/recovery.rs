@@ -179,7 +179,8 @@ fn under_random_events_no_swap_begins_without_the_whole_group_or_beside_a_live_n
                 assert!(after.iter().all(|p| *p == Phase::Swapping), "seed {seed}");
                 assert!(was_lost && !world.task().is_runnable(), "seed {seed}");
             }
-            let is_whole = world.homes()[0] == world.homes()[1] && world.active().is_empty();
+            let is_restoring = world.active().iter().any(|active| active.work.replaces_data());
+            let is_whole = world.homes()[0] == world.homes()[1] && !is_restoring;
             assert_eq!(world.can_place_task(), is_whole, "seed {seed}");
         }
         recovered += usize::from(world.homes() == [3, 3]);

@@ -1,8 +1,6 @@
 //! Removed volumes, their undeletes, and the limits of retention.
 
 use types::Capability;
-use types::access::{Owned, Stack};
-use types::backup::SettingsChanges;
 use types::node::NodeDescription;
 use types::removal::{PERIOD_DEFAULT, SpareState, spare_name};
 use types::replication::{GroupPhase, GroupSpec, ReplicationGroup};
@@ -133,8 +131,6 @@ fn only_what_cannot_or_need_not_be_kept_is_deleted_at_once() {
     let mut world = World::with_undelete(&[]);
     assert_eq!(no_undo(&world.state, copy_on(2)), None);
     assert_eq!(no_undo(&world.state, copy_on(1)), Some(NoUndo::Node));
-    let older = World::at_level(types::level::UNDELETE - 1, &[], false);
-    assert_eq!(no_undo(&older.state, copy_on(2)), Some(NoUndo::OlderCluster));
 
     let claim = Claim { pinned: false, ..Claim::clone(world.state.claim("data", 1).unwrap()) };
     world.write(vec![Action::Update(claim.into())]);
@@ -257,30 +253,11 @@ fn a_name_that_was_removed_twice_needs_an_id() {
 }
 
 #[test]
-fn the_floor_reaches_every_node_and_one_that_knows_no_holds_deletes_nothing_during_one() {
+fn the_floor_is_a_part_of_the_retention_that_a_node_applies() {
     let mut world = World::new(&[("to", "offsite"), ("keep", "last=1,daily=9")], false);
     let mut target = Target::clone(world.state.target("offsite").unwrap());
     target.floor = Some(Retention::FLOOR_DEFAULT);
     world.write(vec![Action::Update(target.into())]);
-    assert_eq!(world.next_retention(), "last=1,hourly=24,daily=9");
-
-    let stack = Stack {
-        id: types::id::StackId::MIN,
-        meta: Meta::default(),
-        annotations: Annotations::named("shop"),
-        hosts: [].into(),
-        ports: [].into(),
-        logins: [].into(),
-        quota: types::access::Quota::default(),
-        owned: Owned { volumes: ["data".to_owned()].into(), ..Owned::default() },
-        backup_changes: SettingsChanges { last_by_deployer: world.now, removed: [].into() },
-        previews: types::copies::PreviewGrant::default(),
-        copy: None,
-    };
-    world.write(vec![Action::Create(stack.into())]);
-    assert_eq!(world.next_retention(), Retention::EVERYTHING.to_string());
-
-    world.wait(types::backup::CHANGE_HOLD);
     assert_eq!(world.next_retention(), "last=1,hourly=24,daily=9");
 }
 

@@ -35,6 +35,8 @@ pub(super) fn replicated_world(phase: GroupPhase) -> World {
         device: None,
         may_resync: false,
         is_refused: false,
+        sequence: 0,
+        is_restored: false,
         is_mounted: true,
         finished: ["data".to_owned()].into(),
         differing_bytes: None,

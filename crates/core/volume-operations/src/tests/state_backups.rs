@@ -11,18 +11,6 @@ impl World {
 }
 
 #[test]
-fn below_its_level_the_state_is_backed_up_only_on_schedule() {
-    let level = types::level::REPOSITORY_LISTS - 1;
-    let mut world = World::at_level(level, &[("to", "offsite")], true);
-    assert_eq!(world.finish(), ["", "data"]);
-    world.wait(MINUTE);
-
-    world.moves_claim_to(3);
-    world.wait(MINUTE);
-    assert_eq!(world.active(), []);
-}
-
-#[test]
 fn one_backup_of_the_state_follows_a_series_of_changes_to_backed_up_data() {
     let mut world = World::new(&[("to", "offsite")], true);
     assert_eq!(world.finish(), ["", "data"]);

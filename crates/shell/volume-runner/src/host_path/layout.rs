@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use types::host_path;
 
-use crate::compat;
 use crate::disk::{self, DATA};
 use crate::error::{Context, Error, Result};
 
@@ -44,7 +43,7 @@ impl MountTable {
     /// Whether a real path cannot be renamed within its parent. That includes a Btrfs subvolume.
     pub(super) fn is_mount_point(&self, path: &Path) -> bool {
         let escaped = Self::escape(path);
-        let is_other_device = |parent| path.is_dir() && !is_same_device(path, parent);
+        let is_other_device = |parent| path.is_dir() && !disk::is_same_device(path, parent);
         self.points().any(|point| point == escaped) || path.parent().is_none_or(is_other_device)
     }
 
@@ -60,17 +59,13 @@ impl MountTable {
     }
 }
 
-pub(super) fn is_same_device(one: &Path, other: &Path) -> bool {
-    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-    device(one) == device(other)
-}
-
 /// Follows the symbolic links of a path whose last components need not exist.
 pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
     let real = follow(path).cannot_at("use", path)?;
     let is_special = real.metadata().is_ok_and(|m| !m.is_dir() && !m.is_file());
-    let is_system =
-        host_path::is_system(&real.to_string_lossy()) && !compat::is_former_storage(&real);
+    // Stored by 0.4.0, which pinned data below this path. Its backups and moves must continue.
+    let is_storage = real.starts_with("/run/srv");
+    let is_system = host_path::is_system(&real.to_string_lossy()) && !is_storage;
     if is_special || (is_system && !is_spare(&real)) {
         return Err(Error::new(format!(
             "cannot use {}: {} is a socket, a device or a system path",

@@ -80,7 +80,7 @@ async fn check_room_for(data: &Path, destination: &Path) -> Result<()> {
     }
 
     let root = data.to_owned();
-    let bytes = tokio::task::spawn_blocking(move || spares::disk_usage(root)).await;
+    let bytes = tokio::task::spawn_blocking(move || crate::disk::usage(&root, None).bytes).await;
     check_room(destination, bytes.cannot_at("measure", data)?)
         .map_err(|_| Error::new(NO_ROOM).hint(NO_ROOM_HINT))
 }

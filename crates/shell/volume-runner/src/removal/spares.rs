@@ -4,7 +4,6 @@
 //! almost full. One that the leader does not name is reported, and never deleted for that reason.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -29,9 +28,6 @@ const CHECK_PERIOD: Duration = Duration::from_secs(5);
 
 /// How often a node without spares looks for one.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
-
-/// The size of the blocks that `stat` counts.
-const BLOCK_BYTES: u64 = 512;
 
 /// The leader's orders by the names of their spares; `None` until a leader has answered.
 pub(super) type Orders = Option<BTreeMap<String, SpareOrder>>;
@@ -246,7 +242,11 @@ pub(super) async fn report_size(node: &Node, name: &str) {
     if parked::is_awaited(&data) || disk::sync_parents(data.clone(), data.clone()).await.is_err() {
         return;
     }
-    let Ok(bytes) = tokio::task::spawn_blocking(move || disk_usage(data)).await else { return };
+    let Ok(bytes) =
+        tokio::task::spawn_blocking(move || crate::disk::usage(&data, None).bytes).await
+    else {
+        return;
+    };
 
     // The leader takes 0 for a size that is unknown.
     let news = Some(News::Bytes(bytes.max(1)));
@@ -261,19 +261,4 @@ pub(super) async fn report_found(node: &Node, name: &str, data: &Path) {
         let news = Some(News::Found(record));
         report(node, vec![ReportSpareRequest { name: name.to_owned(), news }]).await;
     }
-}
-
-pub(super) fn disk_usage(root: PathBuf) -> u64 {
-    let mut bytes = 0_u64;
-    let mut directories = vec![root];
-    while let Some(directory) = directories.pop() {
-        for entry in directory.read_dir().into_iter().flatten().flatten() {
-            let Ok(found) = entry.metadata() else { continue };
-            bytes = bytes.saturating_add(found.blocks().saturating_mul(BLOCK_BYTES));
-            if found.is_dir() {
-                directories.push(entry.path());
-            }
-        }
-    }
-    bytes
 }

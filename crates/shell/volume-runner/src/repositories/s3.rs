@@ -1,8 +1,6 @@
 //! One request to an S3 server: `ListObjectsV2` for the directory of volumes, with signature
 //! version 4.
 
-use std::fmt::Write;
-
 use aws_lc_rs::{digest, hmac};
 use bytes::Bytes;
 use http::Request;
@@ -173,7 +171,7 @@ impl Query {
         let authorization = format!(
             "AWS4-HMAC-SHA256 Credential={}/{scope},SignedHeaders={names},Signature={}",
             keys.id,
-            hex(&key)
+            hex::encode(&key)
         );
         headers.push(("authorization", authorization));
         headers
@@ -181,14 +179,7 @@ impl Query {
 }
 
 fn sha256(text: &str) -> String {
-    hex(digest::digest(&digest::SHA256, text.as_bytes()).as_ref())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut hex, byte| {
-        let _infallible = write!(hex, "{byte:02x}");
-        hex
-    })
+    hex::encode(digest::digest(&digest::SHA256, text.as_bytes()).as_ref())
 }
 
 /// Returns the text of the first element with this name.

@@ -107,6 +107,17 @@ impl Diagnostics {
     }
 }
 
+/// Returns the error for what restic has reported, with a hint if it has run out of space.
+pub(super) fn explain(text: String) -> Error {
+    if FailureCause::of(&text) != Some(FailureCause::NoSpace) {
+        return Error::new(text);
+    }
+    Error::new(text).hint(
+        "make room on the target, or on the node if its disk is full; to store less, run `swarmctl \
+         backup target update` with a lower --keep, or give a volume x-backup: false",
+    )
+}
+
 /// The ID in a line such as `pack ID contains 2 errors: …`.
 fn corrupt_pack(line: &str) -> Option<&str> {
     let (id, _) = line.strip_prefix("pack ")?.split_once(" contains ")?;

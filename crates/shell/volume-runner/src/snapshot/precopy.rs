@@ -223,6 +223,7 @@ mod tests {
             pool: dir.join("pool"),
             cancel: CancellationToken::new(),
             deadline: None,
+            reserve: 0,
         };
         let mut precopy = Precopy::measure(copier).unwrap();
         precopy.copy().unwrap();

@@ -50,8 +50,13 @@ fn begin(source: &Path, work: &Path) -> io::Result<Precopy> {
     fs::create_dir(&pool)?;
 
     let cancel = CancellationToken::new();
-    let mut precopy =
-        Precopy::measure(Copier { source: source.to_owned(), pool, cancel, deadline: None })?;
+    let mut precopy = Precopy::measure(Copier {
+        source: source.to_owned(),
+        pool,
+        cancel,
+        deadline: None,
+        reserve: 0,
+    })?;
     precopy.copy()?;
     Ok(precopy)
 }

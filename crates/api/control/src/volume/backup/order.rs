@@ -5,6 +5,7 @@ use types::image::ImageKind;
 use types::operation::{OperationKind, Phase};
 use types::{ContainerSpec, NodeId, Operation};
 use volume_operations::snapshots::Snapshot;
+use volume_operations::{DefaultBackups, SettingsChange};
 use wire::swarm::v1 as pb;
 
 use super::target::repository_of;
@@ -18,11 +19,15 @@ const BLOB_FILES_MAX: usize = 10_000;
 /// Returns the work orders for a node's active operations. An order contains the password of only
 /// the repository that it uses.
 pub fn orders(state: &State, node: NodeId) -> pb::OperationOrders {
+    let default_backups = DefaultBackups::of(state);
     let orders = state
         .operations()
         .iter()
         .filter(|operation| operation.involves(node) && operation.is_active())
-        .filter_map(|operation| order_for(state, operation, node))
+        .filter_map(|operation| {
+            let order = order_for(state, operation, node)?;
+            Some(if default_backups.contains(operation) { as_default(order) } else { order })
+        })
         .collect();
     let discarded_volumes = discarded::on_node(state, node);
     let spares = removal::orders(state, node);
@@ -69,6 +74,15 @@ fn order_for(state: &State, operation: &Operation, node: NodeId) -> Option<pb::O
     Some(order)
 }
 
+fn as_default(order: pb::OperationOrder) -> pb::OperationOrder {
+    pb::OperationOrder {
+        is_default: true,
+        settings_change: SettingsChange::OF_DEFAULTS.0.0,
+        holds_earlier_backups: true,
+        ..order
+    }
+}
+
 fn move_order(state: &State, operation: &Operation, node: NodeId) -> pb::OperationOrder {
     // Only the destination needs the images of the tasks.
     let is_source = node != operation.node;
@@ -102,7 +116,7 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
     };
 
     let together = volume_operations::captured_together(state, operation);
-    let change = volume_operations::SettingsChange::of(state, volume);
+    let change = SettingsChange::of(state, volume);
     Some(pb::OperationOrder {
         operation: Some(operation.into()),
         captured_together: together.iter().map(ToString::to_string).collect(),
@@ -111,7 +125,7 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
         has_predecessor: volume_operations::has_predecessor(state, operation),
         inner_volumes: inner_volumes(state, operation),
         writers: writers(state, operation),
-        history: history(state, operation, volume, slot),
+        history: Some(history(state, operation, volume, slot)),
         epoch: state.epoch(),
         settings_change: change.map_or(0, |change| change.0.0),
         holds_earlier_backups: change.and_then(|change| change.held_until(state.time())).is_some(),
@@ -126,16 +140,11 @@ fn repository_order(state: &State, operation: &Operation) -> Option<pb::Operatio
 }
 
 /// Returns what the state knows about the data in the repository of `volume` and `slot`.
-fn history(
-    state: &State,
-    operation: &Operation,
-    volume: &str,
-    slot: u64,
-) -> Option<pb::HistoryOrder> {
-    let known = volume_operations::known_history(state, operation, volume, slot)?;
+fn history(state: &State, operation: &Operation, volume: &str, slot: u64) -> pb::HistoryOrder {
+    let known = volume_operations::known_history(state, operation, volume, slot);
     let architecture = state.nodes().get(operation.node).and_then(|node| node.architecture());
 
-    Some(pb::HistoryOrder {
+    pb::HistoryOrder {
         next: Some(known.next.into()),
         is_confirmed: known.is_confirmed,
         node_id: operation.node.to_string(),
@@ -146,7 +155,7 @@ fn history(
         restored_snapshot: known.restored.map(|snapshot| snapshot.id.clone()).unwrap_or_default(),
         restored_at: known.restored.map(|snapshot| snapshot.position.into()),
         undos: known.undos.iter().copied().map(Into::into).collect(),
-    })
+    }
 }
 
 /// Returns the images that have last written the volume of a backup.

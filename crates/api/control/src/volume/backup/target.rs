@@ -1,14 +1,12 @@
 //! Backup targets, and the passwords of their repositories.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::Arc;
 
 use aws_lc_rs::hmac;
 use cluster_state::{Action, Draft, Key, Kind, State};
 use types::backup::{self, Retention};
 use types::claim::is_volume_name;
-use types::level::{BACKUP_CHECKS, BACKUPS, UNDELETE};
 use types::operation::OperationKind;
 use types::{Annotations, Entropy, Meta, SecretBytes, Target, TargetId};
 use wire::swarm::v1 as pb;
@@ -44,7 +42,6 @@ pub fn add_target(
 ) -> Result<()> {
     let state = draft.state().clone();
     let name = &request.name;
-    crud::require_level(&state, BACKUPS, "a backup target")?;
     if !is_volume_name(name) || name.len() > NAME_BYTES_MAX {
         return invalid(format!(
             "invalid target name {name:?}; use up to {NAME_BYTES_MAX} letters, digits, dots, \
@@ -81,12 +78,13 @@ pub fn add_target(
         check_cron: String::new(),
         time_zone: String::new(),
         retention: Retention::default(),
-        floor: (state.feature_level() >= UNDELETE).then_some(Retention::FLOOR_DEFAULT),
+        floor: Some(Retention::FLOOR_DEFAULT),
         has_cluster_state: true,
         is_confirmed: false,
         is_read_only: false,
+        default_since: types::Timestamp::ZERO,
     };
-    let target = apply_changes(&state, defaults, request.settings.clone().unwrap_or_default())?;
+    let target = apply_changes(defaults, request.settings.clone().unwrap_or_default())?;
 
     if let Some(existing) = existing {
         crud::run(draft, Action::Remove(Key::Target(existing.id)))?;
@@ -134,11 +132,7 @@ fn check_value(what: &str, value: &SecretBytes) -> Result<()> {
 }
 
 /// Returns the target with the changed settings, if the result is valid.
-fn apply_changes(state: &State, mut target: Target, changes: pb::TargetChanges) -> Result<Target> {
-    if let Some(cron) = changes.check_cron {
-        crud::require_level(state, BACKUP_CHECKS, "a schedule of checks")?;
-        target.check_cron = cron;
-    }
+fn apply_changes(mut target: Target, changes: pb::TargetChanges) -> Result<Target> {
     if !changes.credentials.is_empty() {
         target.credentials = wire::operation::read_credentials(&changes.credentials);
     }
@@ -147,9 +141,10 @@ fn apply_changes(state: &State, mut target: Target, changes: pb::TargetChanges) 
             text.parse().or_else(|why| invalid(format!("invalid retention: {why}")))?;
     }
     if let Some(text) = changes.floor {
-        target.floor = parse_floor(state, &text)?;
+        target.floor = parse_floor(&text)?;
     }
     target.cron = changes.cron.unwrap_or(target.cron);
+    target.check_cron = changes.check_cron.unwrap_or(target.check_cron);
     target.time_zone = changes.time_zone.unwrap_or(target.time_zone);
     target.has_cluster_state = changes.has_cluster_state.unwrap_or(target.has_cluster_state);
     target.is_read_only = changes.read_only.unwrap_or(target.is_read_only);
@@ -159,12 +154,11 @@ fn apply_changes(state: &State, mut target: Target, changes: pb::TargetChanges) 
     Ok(target)
 }
 
-fn parse_floor(state: &State, text: &str) -> Result<Option<Retention>> {
+fn parse_floor(text: &str) -> Result<Option<Retention>> {
     if text.trim() == "0" {
         return Ok(None);
     }
 
-    crud::require_level(state, UNDELETE, "a floor for retention")?;
     text.parse().map(Some).or_else(|why| invalid(format!("invalid floor: {why}; use 0 for none")))
 }
 
@@ -201,8 +195,7 @@ fn check_credentials(target: &Target) -> Result<()> {
 /// Changes the settings of a target. Its location and its password never change.
 pub fn update_target(draft: &mut Draft, request: &pb::UpdateTargetRequest) -> Result<()> {
     let stored = Target::clone(find_target(draft.state(), &request.name)?);
-    let mut target =
-        apply_changes(draft.state(), stored, request.settings.clone().unwrap_or_default())?;
+    let mut target = apply_changes(stored, request.settings.clone().unwrap_or_default())?;
     target.is_confirmed |= request.confirm;
     crud::run(draft, Action::Update(target.into()))
 }
@@ -280,10 +273,7 @@ pub(super) fn repository_of(target: &Target, volume: &str, slot: u64) -> pb::Rep
         String::from_utf8_lossy(secret).into_owned()
     } else {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), path.as_bytes());
-        tag.as_ref().iter().fold(String::new(), |mut hex, byte| {
-            let _infallible = write!(hex, "{byte:02x}");
-            hex
-        })
+        hex::encode(tag)
     };
 
     pb::Repository { address: format!("{}/{path}", target.location), password }

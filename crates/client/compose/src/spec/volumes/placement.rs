@@ -14,6 +14,7 @@ use wire::api::service_spec::Mode;
 use wire::api::task_spec::Runtime;
 use wire::api::{self, ServiceSpec};
 
+use super::backup::Gap;
 use super::coverage::Verdict;
 use super::host_paths;
 use super::mounts::{Pairs, parse};
@@ -29,6 +30,7 @@ use crate::spec::{Service, Stack};
 pub(crate) struct Placed {
     pub(super) declared: Declared,
     pub(super) verdict: Verdict,
+    pub(super) backup_gap: Gap,
     current: Pairs,
 }
 
@@ -65,7 +67,12 @@ pub(super) fn record(builder: &mut Builder<'_>, item: &Field<'_>, pairs: &Pairs)
             mount,
         };
         let current = pairs.clone();
-        builder.places.push(Placed { declared, verdict: Verdict::default(), current });
+        builder.places.push(Placed {
+            declared,
+            verdict: Verdict::default(),
+            backup_gap: Gap::None,
+            current,
+        });
     }
     Ok(())
 }
@@ -74,7 +81,7 @@ pub(super) fn record(builder: &mut Builder<'_>, item: &Field<'_>, pairs: &Pairs)
 pub(in crate::spec) fn warn_of_unused_keys(builder: &Builder<'_>) -> Result<()> {
     for item in builder.field.items_of("volumes")? {
         let is_place = builder.places.iter().any(|placed| placed.declared.path == item.path);
-        if !is_place && !Settings::of_mount(builder.context, &item)?.is_empty() {
+        if !is_place && Settings::of_mount(builder.context, &item)?.needs_pinning() {
             let why = "its x- keys have no effect, because this mount is never pinned";
             builder.context.warn(&item, why);
         }
@@ -105,25 +112,18 @@ impl Stack {
         is_kept
     }
 
-    /// Returns the value of [`types::backup::PROJECT_LABEL`], if the project has backups.
-    pub fn backup_label(&self) -> Option<String> {
-        let pairs = self.defaults.settings.backup.as_ref()?;
-        let lines: Vec<_> = pairs.iter().map(|(_, label)| label.as_str()).collect();
-        Some(lines.join("\n"))
-    }
-
-    /// Decides the form of each mount for a cluster with these services and this feature level.
+    /// Decides the form of each mount for a cluster with these services.
     /// [`Self::of`] has done so for a new cluster. Returns the warnings that are new.
     ///
     /// # Errors
-    /// If the mounts of a place contradict each other, or need a higher feature level.
-    pub fn place(&mut self, deployed: &[&ServiceSpec], level: u32) -> Result<Vec<String>> {
+    /// If the mounts of a place contradict each other.
+    pub fn place(&mut self, deployed: &[&ServiceSpec]) -> Result<Vec<String>> {
         let services = || self.services.iter().chain(&self.unselected);
         let mounts: Vec<_> =
             services().map(|service| deployed_mounts(deployed, &service.name)).collect();
         let uses: Vec<_> =
             services().zip(&mounts).flat_map(|(service, mounts)| uses(service, mounts)).collect();
-        let mut decisions = places::decide(&self.defaults, &uses, level)?.into_iter();
+        let mut decisions = places::decide(&self.defaults, &uses)?.into_iter();
 
         // The decisions are in the order of the mounts.
         let first_new_warning = self.warnings.len();
@@ -133,6 +133,7 @@ impl Stack {
             let started_first = starts_first_by_default(&service.spec);
             for (placed, decision) in service.places.iter_mut().zip(&mut decisions) {
                 placed.verdict = decision.verdict;
+                placed.backup_gap = decision.backup_gap;
                 if is_selected && let Some(text) = placed.warning(decision.warning) {
                     let warning = format!("{}: {text}", placed.declared.path);
                     if !self.warnings.contains(&warning) {

@@ -20,10 +20,10 @@ use types::backup::label::{COMMAND as BACKUP_COMMAND, TARGET as BACKUP_TARGET};
 use types::claim::{COPIES_LABEL, Copies, EXCLUSIVE_LABEL, MULTI_WRITER_LABEL, PIN_LABEL};
 use types::container::{Mount, MountKind};
 use types::host_path;
-use types::level::SINGLE_COPIES;
 use types::replication::project::Coverage;
 use types::replication::{REPLICATED_WITH_LABEL, Replication};
 
+use super::backup::{self, Gap};
 use super::coverage::{self, PlacedUse, Verdict};
 use super::mounts::{Pairs, SLOT_TEMPLATE};
 use super::replication;
@@ -74,6 +74,7 @@ pub(super) struct Decision {
     pub pairs: Pairs,
     pub warning: Option<&'static str>,
     pub verdict: Verdict,
+    pub backup_gap: Gap,
 }
 
 /// Where the tasks that mount a place may run.
@@ -91,12 +92,12 @@ enum Placement {
 
 const ONE_COPY: Placement = Placement::Labelled(Copies::One);
 
-/// Decides the form of each mount, for a cluster with this feature level.
+/// Decides the form of each mount.
 ///
 /// # Errors
-/// If the mounts of a place contradict each other, or need a higher feature level.
-pub(super) fn decide(defaults: &Defaults, uses: &[Use<'_>], level: u32) -> Result<Vec<Decision>> {
-    replication::check(uses, level)?;
+/// If the mounts of a place contradict each other.
+pub(super) fn decide(defaults: &Defaults, uses: &[Use<'_>]) -> Result<Vec<Decision>> {
+    replication::check(uses)?;
 
     let mut settings = BTreeMap::<&str, Settings>::new();
     for Use { declared, .. } in uses {
@@ -108,7 +109,7 @@ pub(super) fn decide(defaults: &Defaults, uses: &[Use<'_>], level: u32) -> Resul
     }
 
     // Replication depends on the placement without it, and its label then decides the placement.
-    let model = Model { defaults, uses, settings, has_labels: level >= SINGLE_COPIES };
+    let model = Model { defaults, uses, settings };
     let verdicts: Vec<_> = uses.iter().map(|usage| model.replication(usage)).collect();
     let labelled: Vec<_> = uses
         .iter()
@@ -127,8 +128,6 @@ struct Model<'a> {
     uses: &'a [Use<'a>],
     /// The keys on the mounts of each place, by volume name.
     settings: BTreeMap<&'a str, Settings>,
-    /// Whether the feature level supports copies, host paths and replicated volumes.
-    has_labels: bool,
 }
 
 impl Use<'_> {
@@ -205,7 +204,7 @@ impl Model<'_> {
     fn default_placement(&self, usage: &Use<'_>) -> Placement {
         // Names with templates already say which replica or node they belong to.
         let is_special = usage.mount().is_network_storage() || usage.mount().source.contains("{{");
-        if is_special || !self.has_labels {
+        if is_special {
             return Placement::Swarm;
         }
 
@@ -228,7 +227,7 @@ impl Model<'_> {
     /// Whether a host path has keys that need a claim: a backup, or the one-writer rule.
     fn needs_claim(&self, usage: &Use<'_>) -> bool {
         let asks_for_claim = |keys: &Settings| {
-            keys.exclusive == Some(true) || keys.backup.as_ref().is_some_and(is_backup_on)
+            keys.exclusive == Some(true) || keys.backup.as_ref().is_some_and(backup::is_on)
         };
         usage.is_bind() && self.settings(usage).is_some_and(asks_for_claim)
     }
@@ -356,28 +355,22 @@ impl Model<'_> {
     fn decide(&self, usage: &Use<'_>, verdict: Verdict) -> Result<Decision> {
         self.check_writers(usage)?;
 
-        let is_chosen = matches!(self.chosen_placement(usage), Some(Placement::Labelled(_)));
-        if !self.has_labels && (is_chosen || self.defaults.settings.copies.is_some()) {
-            let error =
-                ComposeError::invalid(&usage.declared.path, "x-copies needs feature level 4");
-            return Err(error.with_hint("upgrade all managers, or remove the key"));
-        }
-
         let placement = self.placement(usage);
         // A bind mount has no labels, so it must become a volume to carry the user's choice.
-        let is_converted = self.has_labels
-            && match placement {
-                Placement::Labelled(Copies::One) | Placement::Pin(true) => true,
-                Placement::Labelled(_) | Placement::Pin(false) => usage.writes(),
-                Placement::Kept | Placement::Swarm => false,
-            };
+        let is_converted = match placement {
+            Placement::Labelled(Copies::One) | Placement::Pin(true) => true,
+            Placement::Labelled(_) | Placement::Pin(false) => usage.writes(),
+            Placement::Kept | Placement::Swarm => false,
+        };
         let pairs = match &usage.declared.bind {
             Some(bind) if !is_converted => bind.clone(),
             _ => self.with_labels(usage, placement),
         };
 
         let warning = self.warning(usage, placement);
-        Ok(Decision { pairs, warning, verdict })
+        let is_bind = usage.is_bind() && !is_converted;
+        let backup_gap = self.backup_gap(usage, is_bind);
+        Ok(Decision { pairs, warning, verdict, backup_gap })
     }
 
     /// Returns the mount as a volume with the labels of its place.
@@ -429,6 +422,40 @@ impl Model<'_> {
         (!names.is_empty()).then(|| names.join(","))
     }
 
+    /// Tells what the labels of a mount leave unsaid about its backups. `is_bind` is whether it
+    /// stays a bind mount.
+    fn backup_gap(&self, usage: &Use<'_>, is_bind: bool) -> Gap {
+        if let Some(labels) = self.settings(usage).and_then(|keys| keys.backup.as_ref()) {
+            let lacks_label = is_bind || usage.declared.settings.backup.is_none();
+            return if lacks_label && !backup::is_on(labels) { Gap::Declined } else { Gap::None };
+        }
+
+        let is_wanted = self.defaults.settings.backup.as_ref().is_some_and(backup::is_on);
+        let is_volatile = usage.mount().local_options().is_some_and(host_path::is_in_memory)
+            || usage.mount().host_path().is_some_and(host_path::is_temporary);
+        let has_own_label = usage.mount().volume_label(BACKUP_TARGET).is_some();
+        if !is_wanted || !usage.writes() || is_volatile || has_own_label {
+            return Gap::None;
+        }
+
+        // The backups belong to the place, whichever of its mounts asks for them.
+        let mut mounts =
+            self.uses.iter().filter(|other| other.mount().source == usage.mount().source);
+        if mounts.any(|other| {
+            self.takes_project_backup(other) && is_claimed(other.mount(), self.placement(other))
+        }) {
+            return Gap::None;
+        }
+
+        if usage.is_global {
+            Gap::GLOBAL_SERVICE
+        } else if usage.mount().is_network_storage() {
+            Gap::NETWORK_STORAGE
+        } else {
+            Gap::UNPINNED
+        }
+    }
+
     fn takes_project_backup(&self, usage: &Use<'_>) -> bool {
         let is_in_memory = usage.mount().local_options().is_some_and(host_path::is_in_memory);
         self.defaults.settings.backup.is_some()
@@ -445,24 +472,7 @@ impl Model<'_> {
             return self.global_service_warning(usage);
         }
 
-        if !self.has_labels {
-            if usage.is_bind() && !usage.declared.settings.is_empty() {
-                return Some("the x- keys of a host path have no effect below feature level 4");
-            }
-            if placement == Placement::Swarm && self.defaults.is_compose && can_split(usage) {
-                return Some(
-                    "below feature level 4, tasks on different nodes see different data here",
-                );
-            }
-        }
-
-        let could_be_one = self.defaults.is_compose && self.has_labels;
         let warning = match placement {
-            Placement::Kept | Placement::Swarm
-                if usage.is_bind() && self.takes_project_backup(usage) =>
-            {
-                "this host path is not pinned, so it is not backed up; set x-copies: one"
-            }
             Placement::Kept | Placement::Swarm
                 if usage.is_bind() && usage.writes() && self.is_multi_writer(usage) =>
             {
@@ -472,7 +482,9 @@ impl Model<'_> {
                 "this volume was deployed without a claim, so each node has its own; set x-copies \
                  to one or per-node"
             }
-            Placement::Pin(true) if could_be_one && usage.has_replicas && can_split(usage) => {
+            Placement::Pin(true)
+                if self.defaults.is_compose && usage.has_replicas && can_split(usage) =>
+            {
                 "with x-pin: true, each replica keeps the copy on its own node; set x-copies to \
                  one or per-node"
             }
@@ -492,18 +504,12 @@ impl Model<'_> {
                 "a global service is never pinned, so it sees the data of the other services on \
                  only one node",
             )
-        } else if usage.is_bind() && !usage.declared.settings.is_empty() {
+        } else if usage.is_bind() && usage.declared.settings.needs_pinning() {
             Some("a global service is never pinned, so the x- keys of this mount have no effect")
         } else {
             None
         }
     }
-}
-
-fn is_backup_on(labels: &Pairs) -> bool {
-    // `x-backup: false` is stored as an empty target.
-    let off = format!("{BACKUP_TARGET}=");
-    labels.iter().all(|(_, label)| *label != off)
 }
 
 /// Whether a mount gets the backup labels of another mount of its place. Every writer does, so that
@@ -513,7 +519,7 @@ fn shares_backup(usage: &Use<'_>, placement: Placement, labels: &Pairs) -> bool 
     let is_dump = labels.iter().any(|(_, label)| label.starts_with(BACKUP_COMMAND));
     let is_pinned_writer =
         usage.writes() && !usage.is_global && is_claimed(usage.mount(), placement);
-    is_backup_on(labels) && !is_dump && is_pinned_writer
+    backup::is_on(labels) && !is_dump && is_pinned_writer
 }
 
 /// Whether the leader gives a volume mount with this placement a claim.

@@ -56,8 +56,9 @@ impl Settings {
             };
         }
 
-        let is_backup_setting =
-            |field: &Field<'_>| field.value.is_string() || field.value.get("to").is_some();
+        let is_backup_setting = |field: &Field<'_>| {
+            field.value.is_string() || *field.value == false || field.value.get("to").is_some()
+        };
         if let Some(value) = top.get("x-backup")?.filter(is_backup_setting) {
             match backup::labels(context, &value) {
                 Ok(_) if value.value.get("command").is_some() => context.warn(
@@ -73,8 +74,10 @@ impl Settings {
         Ok(settings)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        *self == Self::default()
+    /// Whether a key asks for something that only pinned data can have.
+    pub(super) fn needs_pinning(&self) -> bool {
+        let backup = self.backup.clone().filter(backup::is_on);
+        Self { backup, ..self.clone() } != Self::default()
     }
 
     /// Adds the settings of another mount of the same place.

@@ -1,7 +1,5 @@
 //! A copy that was used after one recovery is not given up by the next.
 
-use types::level::NEWEST;
-
 use super::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -24,8 +22,8 @@ fn keep_running(world: &mut Copies) {
 
 /// Loses a move to node 2 that only node 2 has heard of. The clock was ahead during the move, so
 /// later generations have lower numbers.
-fn after_unheard_move(level: u32) -> Copies {
-    let mut world = Copies::at_level(level);
+fn after_unheard_move() -> Copies {
+    let mut world = Copies::new();
     let now = world.now;
     world.lose(|world| {
         world.wait(HOUR);
@@ -63,18 +61,16 @@ fn assert_operator_chooses(world: &mut Copies, choice: u128) {
 
 #[test]
 fn a_later_state_does_not_leave_a_copy_that_was_used_after_a_recovery() {
-    for level in [COPY_GENERATIONS, NEWEST] {
-        for resume in RESUMPTIONS {
-            for order in ORDERS {
-                let mut world = after_unheard_move(level);
-                resume(&mut world);
-                world.lose(|_| {});
-                world.report(&order);
+    for resume in RESUMPTIONS {
+        for order in ORDERS {
+            let mut world = after_unheard_move();
+            resume(&mut world);
+            world.lose(|_| {});
+            world.report(&order);
 
-                assert_eq!(world.claim().node, node(1));
-                assert!(!world.is_evicted());
-                assert_operator_chooses(&mut world, order[1]);
-            }
+            assert_eq!(world.claim().node, node(1));
+            assert!(!world.is_evicted());
+            assert_operator_chooses(&mut world, order[1]);
         }
     }
 }
@@ -83,7 +79,7 @@ fn a_later_state_does_not_leave_a_copy_that_was_used_after_a_recovery() {
 fn the_same_backup_does_not_forget_a_copy_that_was_used_after_its_first_restore() {
     for resume in RESUMPTIONS {
         for order in ORDERS {
-            let mut world = after_unheard_move(NEWEST);
+            let mut world = after_unheard_move();
             restore_again(&mut world, resume);
             world.report(&order);
             assert_operator_chooses(&mut world, order[1]);
@@ -93,7 +89,7 @@ fn the_same_backup_does_not_forget_a_copy_that_was_used_after_its_first_restore(
 
 #[test]
 fn a_used_copy_counts_although_its_node_returns_late() {
-    let mut world = after_unheard_move(NEWEST);
+    let mut world = after_unheard_move();
     restore_again(&mut world, pin_old_copy);
     world.set_state(1, NodeState::Down);
     world.report(&[2, 3]);
@@ -106,7 +102,7 @@ fn a_used_copy_counts_although_its_node_returns_late() {
 
 #[test]
 fn a_used_copy_counts_although_its_node_returns_after_the_confirmation() {
-    let mut world = after_unheard_move(NEWEST);
+    let mut world = after_unheard_move();
     restore_again(&mut world, pin_old_copy);
     world.set_state(1, NodeState::Down);
     world.busy.insert(node(2));
@@ -121,7 +117,7 @@ fn a_used_copy_counts_although_its_node_returns_after_the_confirmation() {
 #[test]
 fn a_move_of_the_used_copy_does_not_clear_the_way_for_the_other() {
     for order in ORDERS {
-        let mut world = after_unheard_move(NEWEST);
+        let mut world = after_unheard_move();
         pin_old_copy(&mut world);
         world.lose(|world| {
             world.move_to(3);
@@ -138,7 +134,7 @@ fn a_move_of_the_used_copy_does_not_clear_the_way_for_the_other() {
 
 #[test]
 fn no_choice_is_offered_before_the_node_of_the_used_copy_has_reported() {
-    let mut world = Copies::at_level(NEWEST);
+    let mut world = Copies::new();
     world.lose(|_| {});
     world.report(&[1, 2, 3]);
     world.lose(|world| {
@@ -152,7 +148,7 @@ fn no_choice_is_offered_before_the_node_of_the_used_copy_has_reported() {
 #[test]
 fn a_completed_move_is_followed_after_any_number_of_recoveries() {
     for order in ORDERS {
-        let mut world = Copies::at_level(NEWEST);
+        let mut world = Copies::new();
         for destination in [2, 1, 2] {
             world.lose(|world| {
                 world.move_to(destination);
@@ -170,7 +166,7 @@ fn a_completed_move_is_followed_after_any_number_of_recoveries() {
 
 #[test]
 fn a_copy_that_the_restored_state_had_already_left_is_no_obstacle() {
-    let mut world = Copies::at_level(NEWEST);
+    let mut world = Copies::new();
     world.lose(|_| {});
     world.report(&[1, 2, 3, 1]);
     world.move_to(2);
@@ -183,7 +179,7 @@ fn a_copy_that_the_restored_state_had_already_left_is_no_obstacle() {
 
 #[test]
 fn a_used_copy_stays_current_if_its_machine_returns_as_another_node() {
-    let mut world = after_unheard_move(NEWEST);
+    let mut world = after_unheard_move();
     pin_old_copy(&mut world);
     world.lose(|_| {});
     world.set_state(1, NodeState::Down);
