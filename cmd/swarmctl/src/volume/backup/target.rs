@@ -139,7 +139,11 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Update { settings, name } => {
             let changes = settings.changes()?;
             let has_credentials = !changes.credentials.is_empty();
+            let becomes_writable = changes.read_only == Some(false);
             update(client, &name, changes, false).await?;
+            if becomes_writable {
+                super::defaults::announce(client, &name).await;
+            }
             if has_credentials {
                 check(client, &name, "use the new credentials").await?;
                 super::kit::remind();
