@@ -44,7 +44,6 @@ pub struct Checker {
     pub(crate) updates: BTreeMap<ServiceId, (Timestamp, u64)>,
     addresses: networks::Addresses,
     interference: releases::Interference,
-    lost_before_upgrade: stops::LostBeforeUpgrade,
     /// Creations in the last minute, by slot.
     creations: BTreeMap<(ServiceId, SlotKey), VecDeque<Creation>>,
 }
@@ -68,7 +67,6 @@ impl Checker {
     pub fn check(&mut self, around: (&State, &State), commit: &Commit, now: Timestamp) -> Verdict {
         let (before, after) = around;
         self.interference.check(around, commit)?;
-        self.lost_before_upgrade.observe(around);
         self.addresses.check(after, commit)?;
         for change in &commit.changes {
             match change {
@@ -81,9 +79,7 @@ impl Checker {
                 Change::Task(diff) => {
                     tasks::check(before, after, diff)?;
                     crate::members::check(before, after, diff)?;
-                    if !self.lost_before_upgrade.includes(diff) {
-                        stops::check(around, diff)?;
-                    }
+                    stops::check(around, diff)?;
                     volumes::check_task(around, diff)?;
                     self.record_stop(diff);
                     if let (None, Some(task)) = (&diff.old, &diff.new) {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use types::defaults::TASK_HISTORY_RETENTION_LIMIT;
-use types::level::ABSENT_TASKS;
 use types::service::{FailureAction, PortConfig, Protocol, PublishMode, UpdateState};
 use types::task::RestartCondition;
 use types::{
@@ -292,7 +291,7 @@ fn classify_slot(
         return Ok(if done { SlotCondition::Taken } else { SlotCondition::Free });
     };
     if let Some(kept) = wanted.iter().find(|t| t.is_active() && is_lost(state, t)) {
-        if gets_no_replacement(state, kept) {
+        if gets_no_replacement(kept) {
             return Ok(SlotCondition::Taken);
         }
         must!(
@@ -360,12 +359,12 @@ fn awaits_replacement(state: &State, service: &Service, slot: &[&Arc<Task>]) -> 
 }
 
 /// Whether a task stays on a node that is down, because nothing would take its place.
-fn gets_no_replacement(state: &State, task: &Task) -> bool {
+fn gets_no_replacement(task: &Task) -> bool {
     let mode = task.service_spec.mode;
     let policy = task.spec().restart.clone().unwrap_or_default();
     let is_last =
         policy.condition == RestartCondition::None && task.status.state == TaskState::Running;
-    state.feature_level() >= ABSENT_TASKS && !mode.is_job() && (mode.is_global() || is_last)
+    !mode.is_job() && (mode.is_global() || is_last)
 }
 
 /// Whether the restart policy leaves an ended task unreplaced. With a restart window, the records

@@ -182,13 +182,9 @@ pub(crate) fn is_free(state: &State, task: &Task, node: NodeId) -> bool {
     };
 
     // A restored cluster state may give a member the node on which another's data then turns up.
-    let claims_here = || {
-        let claims = volumes::sources(task).flat_map(|volume| state.claims_of(volume));
-        claims.filter(|claim| claim.node == node)
-    };
-    let is_claimed_by_other = claims_here().any(|claim| claim.slot != task.slot);
-    let was_restored = state.recoveries() > 0 || claims_here().any(|claim| has_older_data(claim));
-    if is_member(&task.service_spec) && is_claimed_by_other && was_restored {
+    let mut claims = volumes::sources(task).flat_map(|volume| state.claims_of(volume));
+    let is_claimed_by_other = claims.any(|claim| claim.node == node && claim.slot != task.slot);
+    if is_member(&task.service_spec) && is_claimed_by_other && state.recoveries() > 0 {
         return false;
     }
 
@@ -201,13 +197,6 @@ pub(crate) fn is_free(state: &State, task: &Task, node: NodeId) -> bool {
         is_member(&task.service_spec) && has_other_slots_record(state, task, node);
 
     volumes::is_pinned_to_its_node(state, &placed) || !(has_peer || has_former_member)
-}
-
-/// Whether a claim has followed a copy that is older than itself. This also shows a restore of a
-/// cluster state below feature level 4, which does not count its recoveries.
-fn has_older_data(claim: &types::Claim) -> bool {
-    let created_at_ms = claim.meta.created_at.0 / 1_000_000;
-    (1..created_at_ms).contains(&claim.generation.number)
 }
 
 fn has_other_slots_record(state: &State, task: &Task, node: NodeId) -> bool {

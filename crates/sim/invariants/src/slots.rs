@@ -140,7 +140,7 @@ fn slot_is_free(after: &State, task: &Task, slot: &[&Arc<Task>], commit: &Commit
         let node = other.node_id.and_then(|n| after.nodes().get(n));
         let lost = node.is_none_or(|n| n.status.state == NodeState::Down);
         let is_left_behind = other.status.state <= TaskState::Starting
-            && after.eviction(other).is_some()
+            && other.eviction.is_some()
             && !other.has_lan_address()
             && node.is_some_and(|n| n.conditions().engine_impairment().is_some());
         let container = other.spec().container();

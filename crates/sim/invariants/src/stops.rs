@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::{Diff, State};
-use types::level::ABSENT_TASKS;
 use types::node::Membership;
 use types::task::{Eviction, RestartCondition};
-use types::{Availability, Node, Service, ServiceMode, SlotKey, Task, TaskId, TaskState};
+use types::{Availability, Node, Service, ServiceMode, SlotKey, Task, TaskState};
 
 use crate::convergence::{constraints, reserved};
 use crate::slots::records;
@@ -16,28 +15,6 @@ use crate::{Verdict, must};
 
 /// How long a job's task outlives the absence of its node.
 const JOB_ABSENCE: Duration = Duration::from_secs(60);
-
-/// The tasks whose nodes were down when the cluster reached [`ABSENT_TASKS`]. The leader may have
-/// planned to stop them under the earlier level, and a new level does not invalidate a plan.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct LostBeforeUpgrade(BTreeSet<TaskId>);
-
-impl LostBeforeUpgrade {
-    /// Follows a transaction.
-    pub(crate) fn observe(&mut self, (before, after): (&State, &State)) {
-        if before.feature_level() >= ABSENT_TASKS {
-            self.0.retain(|&id| before.tasks().get(id).is_some_and(|t| before.is_stranded(t)));
-        } else if after.feature_level() >= ABSENT_TASKS {
-            let stranded = before.tasks().iter().filter(|task| before.is_stranded(task));
-            self.0 = stranded.map(|task| task.id).collect();
-        }
-    }
-
-    /// Whether a change concerns one of these tasks, and its node has been down ever since.
-    pub(crate) fn includes(&self, diff: &Diff<Task>) -> bool {
-        diff.old.as_ref().is_some_and(|task| self.0.contains(&task.id))
-    }
-}
 
 /// Checks that a reason exists when a running task is asked to stop. The reason may hold before or
 /// after the transaction, because a later step of the transaction may have removed it. A
@@ -94,7 +71,7 @@ fn takes_over_from_another(state: &State, task: &Task) -> bool {
 
 /// Whether a pending task validly preempts this one.
 fn is_preempted(state: &State, task: &Task) -> bool {
-    let Some(Eviction::PreemptedBy(urgent)) = state.eviction(task) else {
+    let Some(Eviction::PreemptedBy(urgent)) = task.eviction.as_deref().copied() else {
         return false;
     };
     state
@@ -121,7 +98,8 @@ fn node_justifies_stop(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|n| state.nodes().get(n));
     node.is_none_or(|n| {
         n.effective_availability() == Availability::Drain
-            || (state.eviction(task) == Some(Eviction::NodeUnfit) && no_longer_fits(state, n, task))
+            || (task.eviction.as_deref() == Some(&Eviction::NodeUnfit)
+                && no_longer_fits(state, n, task))
     })
 }
 
@@ -144,8 +122,7 @@ fn absence_justifies_stop(state: &State, task: &Task) -> bool {
     let is_updated_member = types::members::is_member(&task.service_spec)
         && task.spec_version != Some(service.spec_version);
 
-    state.feature_level() < ABSENT_TASKS
-        || has_successor(state, task, serves)
+    has_successor(state, task, serves)
         || has_waited
         || is_updated_member
         || is_fenced(state, task)
@@ -315,18 +292,10 @@ mod tests {
         Action::Update(Object::from(node))
     }
 
-    fn cluster_that_keeps_tasks() -> Action {
-        let cluster = types::Cluster {
-            feature_level: ABSENT_TASKS,
-            ..types::Cluster::new(types::ClusterId::MIN, types::ClusterSpec::default())
-        };
-        Action::Create(cluster.into())
-    }
-
-    /// Marks the node as down, at the level that keeps its tasks, and applies further actions.
+    /// Marks the node as down, and applies further actions.
     fn lose_node(state: &mut State, further: &[Action]) {
         let down = edit_node(state, |n| n.status.state = NodeState::Down);
-        let actions = [&[cluster_that_keeps_tasks(), down], further].concat();
+        let actions = [&[down], further].concat();
         assert_eq!(apply(state, actions), Ok(()));
     }
 
@@ -340,13 +309,11 @@ mod tests {
     #[test]
     fn a_task_may_be_stopped_for_its_node_its_service_or_its_successor() {
         let drained = |s: &State| edit_node(s, |n| n.spec.availability = Availability::Drain);
-        let down = |s: &State| edit_node(s, |n| n.status.state = NodeState::Down);
         let scaled =
             |s: &State| edit_service(s, |s| s.mode = ServiceMode::Replicated { replicas: 1 });
         let updated = |s: &State| edit_service(s, |s| s.task.force_update = 1);
         let followed = |_: &State| created(3, 1);
-        let reasons: [&dyn Fn(&State) -> Action; 5] =
-            [&drained, &down, &scaled, &updated, &followed];
+        let reasons: [&dyn Fn(&State) -> Action; 4] = [&drained, &scaled, &updated, &followed];
         for reason in reasons {
             let mut state = two_that_run();
             let given = reason(&state);
@@ -366,7 +333,7 @@ mod tests {
                 spec.mode = ServiceMode::Replicated { replicas: 1 };
                 spec.options.members = members;
             });
-            assert_eq!(apply(&mut state, vec![cluster_that_keeps_tasks(), scaled]), Ok(()));
+            assert_eq!(apply(&mut state, vec![scaled]), Ok(()));
             assert_eq!(apply(&mut state, vec![want(3 - last, TaskState::Remove)]), Ok(()));
 
             assert_eq!(apply(&mut state, vec![stop(last)]).map_err(|v| v.rule), verdict);
@@ -385,30 +352,6 @@ mod tests {
             lose_node(&mut state, replacement);
             assert_eq!(apply(&mut state, vec![stop(1)]).map_err(|v| v.rule), verdict);
         }
-    }
-
-    /// Checks a history of transactions, and returns the first rule that it breaks.
-    fn broken_rule(history: &[&dyn Fn(&State) -> Action]) -> Option<&'static str> {
-        let (mut state, mut checker) = (two_that_run(), crate::Checker::new());
-        let now = Timestamp::from_secs(1);
-        history.iter().find_map(|action| {
-            let (commit, after) = applied(&state, now, vec![action(&state)]);
-            let before = std::mem::replace(&mut state, after);
-            checker.check((&before, &state), &commit, now).err().map(|violation| violation.rule)
-        })
-    }
-
-    #[test]
-    fn a_task_that_was_lost_before_the_upgrade_may_be_stopped_until_its_node_returns() {
-        let upgraded = |_: &State| cluster_that_keeps_tasks();
-        let down = |s: &State| edit_node(s, |n| n.status.state = NodeState::Down);
-        let ready = |s: &State| edit_node(s, |n| n.status.state = NodeState::Ready);
-        let stopped = |_: &State| stop(1);
-
-        assert_eq!(broken_rule(&[&down, &upgraded, &stopped]), None);
-        assert_eq!(broken_rule(&[&upgraded, &down, &stopped]), Some("O12"));
-        assert_eq!(broken_rule(&[&down, &upgraded, &ready, &stopped]), Some("O12"));
-        assert_eq!(broken_rule(&[&down, &upgraded, &ready, &down, &stopped]), Some("O12"));
     }
 
     #[test]

@@ -9,7 +9,6 @@
 use cluster_state::{Diff, State};
 use types::claim::Copies;
 use types::container::{Mount, MountKind};
-use types::level::VOLUME_CLAIMS;
 use types::operation::Phase;
 use types::replication::{GroupPhase, MemberStage};
 use types::{Claim, Node, NodeId, ServiceMode, Task, TaskState};
@@ -212,7 +211,7 @@ pub(crate) fn check_task((before, after): (&State, &State), diff: &Diff<Task>) -
     let Some(task) = diff.new.as_ref() else {
         return Ok(());
     };
-    if before.feature_level() < VOLUME_CLAIMS || sources(task).next().is_none() {
+    if sources(task).next().is_none() {
         return Ok(());
     }
     let old = diff.old.as_deref();

@@ -179,26 +179,13 @@ fn cluster(world: &mut World, words: &[String]) -> Outcome {
         match pair(word) {
             ("strategy", name) => cluster.spec.options.strategy = name.parse()?,
             ("preemption", switch) => cluster.spec.options.preemption = switch == "on",
-            ("level", n) => cluster.feature_level = number(n)?,
             ("history", n) => cluster.spec.task_history_retention_limit = number(n)?,
             (other, _) => return Err(format!("{other} is no setting")),
         }
     }
     validate::cluster(&cluster.spec).map_err(|e| e.to_string())?;
     world.update(cluster)?;
-    forget_newer_fields(world)?;
     settled(world)
-}
-
-/// A real cluster never lowers its level, so its nodes would not have these fields.
-fn forget_newer_fields(world: &mut World) -> Result<(), String> {
-    if world.state.feature_level() >= types::level::NODE_SPEC_VERSIONS {
-        return Ok(());
-    }
-    for node in world.state.clone().nodes().iter().filter(|node| node.spec_since.is_some()) {
-        world.update(Node { spec_since: None, ..Node::clone(node) })?;
-    }
-    Ok(())
 }
 
 fn image(world: &mut World, words: &[String]) -> Outcome {

@@ -68,6 +68,7 @@ pub fn backup_target() -> types::Target {
         has_cluster_state: false,
         is_confirmed: true,
         is_read_only: false,
+        default_since: Timestamp::ZERO,
     }
 }
 

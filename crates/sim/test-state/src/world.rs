@@ -68,11 +68,8 @@ impl World {
     /// Like [`Self::at_level`], at another time.
     pub fn starting_at(now: Timestamp, feature_level: u32, nodes: u128) -> Self {
         let mut world = Self { now, ..Self::empty() };
-        let mut cluster = Cluster { feature_level, ..cluster_object(ClusterId::MIN) };
-        if feature_level >= types::level::VOLUME_CLAIMS {
-            cluster.volume_policy = VolumePolicy::Pin;
-        }
-        world.create(cluster);
+        let volume_policy = VolumePolicy::Pin;
+        world.create(Cluster { feature_level, volume_policy, ..cluster_object(ClusterId::MIN) });
 
         for number in 1..=nodes {
             let facts = NodeDescription { hostname: format!("n{number}"), ..Default::default() };

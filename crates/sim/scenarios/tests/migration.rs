@@ -1,4 +1,4 @@
-//! A service keeps working if a release reserves one of its labels or port names.
+//! A service keeps working if a later release has reserved one of its labels or port names.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests, which may fail")]
 
@@ -6,16 +6,11 @@ use std::time::Duration;
 
 use cluster_state::Action;
 use control::service::{self, ServiceUpdate};
-use leadership::level::{LevelRaiser, MemberLevel};
 use scenarios::{World, new_world};
 use types::container::{Mount, MountKind, VolumeOptions};
-use types::level::{NEWEST, OLDEST, POLICY_LABEL};
 use types::service::PortConfig;
-use types::settings::{Carrier, Level, SETTINGS, escaped};
-use types::{Annotations, Cluster, NodeId, Service, ServiceId, ServiceMode, ServiceSpec, TaskId};
-
-/// The level from which new settings must be rejected below their level.
-const FIRST_STRICT_LEVEL: u32 = 4;
+use types::settings::{Carrier, escaped};
+use types::{Annotations, Cluster, Service, ServiceId, ServiceMode, ServiceSpec, TaskId};
 
 fn spec_with(carrier: Carrier, key: &str, value: &str) -> ServiceSpec {
     let mut spec = ServiceSpec { annotations: Annotations::named("old"), ..<_>::default() };
@@ -41,13 +36,11 @@ fn spec_with(carrier: Carrier, key: &str, value: &str) -> ServiceSpec {
     spec
 }
 
-/// Returns a cluster whose leader has stored a spec unchecked, and does not escape names.
+/// Returns a cluster whose leader has stored a spec unchecked.
 fn before_the_upgrade(level: u32, spec: &ServiceSpec) -> World {
     let mut world = new_world();
     let mut cluster = Cluster::clone(world.state.cluster().unwrap());
     cluster.feature_level = level;
-    let policy = (POLICY_LABEL.to_owned(), NEWEST.to_string());
-    cluster.spec.annotations.labels.extend([policy]);
     world.update(cluster).unwrap();
     scenarios::command(&mut world, "nodes 1").unwrap();
     let stored = Service::new(ServiceId::MIN, spec.clone());
@@ -67,9 +60,12 @@ fn run(world: &mut World) -> Vec<TaskId> {
     running.map(|task| task.id).collect()
 }
 
-fn poll_level(world: &World) -> Option<Action> {
-    let member = MemberLevel { node: NodeId::MIN, level_max: Some(NEWEST) };
-    LevelRaiser::new(Duration::ZERO).poll(&world.state, &[member], world.now)
+/// Commits the migration, and lets a new leader take over.
+fn migrate(world: &mut World) {
+    while let Some(plan) = migration::next(&world.state) {
+        assert_eq!(world.apply(plan.steps), 0, "a step was dropped");
+    }
+    world.leader.restart(world.now);
 }
 
 fn send(world: &mut World, update: ServiceUpdate) {
@@ -98,14 +94,14 @@ fn assert_no_setting(world: &World) {
     }
 }
 
-/// Upgrades a cluster with a stored spec, first with the level held and then with it raised.
+/// Upgrades a cluster with a stored spec, which must then keep its task and accept updates.
 fn survives_the_upgrade(level: u32, original: &ServiceSpec) {
     let mut world = before_the_upgrade(level, original);
     let endpoint = |world: &World| world.service("old").unwrap().endpoint.clone();
     let numbers =
         |world: &World| endpoint(world).and_then(|e| Some(e.ports.first()?.published_port));
     let (running, port) = (run(&mut world), numbers(&world));
-    world.leader.restart(world.now);
+    migrate(&mut world);
     let now_running = run(&mut world);
     assert_eq!(now_running.len(), 1);
     assert!(running.is_empty() || running == now_running, "a task was replaced");
@@ -115,40 +111,22 @@ fn survives_the_upgrade(level: u32, original: &ServiceSpec) {
     let rollback = ServiceUpdate::roll_back(world.service("old").unwrap());
     send(&mut world, rollback);
     let read = stored(&world);
-    scale(&mut world, read.clone(), 2);
-    assert_no_setting(&world);
-
-    while let Some(raise) = poll_level(&world) {
-        world.act(raise).unwrap();
-    }
-    assert_eq!(world.state.feature_level(), NEWEST);
-    scale(&mut world, read, 3);
-    scale(&mut world, original.clone(), 4);
+    scale(&mut world, read, 2);
+    scale(&mut world, original.clone(), 3);
     assert_no_setting(&world);
 }
 
 #[test]
-fn every_setting_can_have_been_stored_before_its_level() {
-    let carriers = [Carrier::ContainerLabel, Carrier::VolumeLabel, Carrier::PortName];
-    for row in SETTINGS.iter().filter(|row| carriers.contains(&row.carrier)) {
-        let (level, is_strict) = (row.level.number(), matches!(row.level, Level::IgnoredBelow(..)));
-        assert!(
-            is_strict || (OLDEST + 1..FIRST_STRICT_LEVEL).contains(&level),
-            "{} needs `Level::IgnoredBelow`; see \"A new reserved name\" in design/checklists.md",
-            row.key
-        );
-        let key = if row.key.ends_with(['.', ':']) {
-            format!("{}privileged", row.key)
-        } else {
-            row.key.to_owned()
-        };
-        // A valid value of the other rows counts as a setting. Only a target's name is always one.
-        let values = ["any words", "true", "1"];
-        let values = if is_strict { &values[..] } else { &values[..1] };
-        for value in values.iter().filter(|_| row.key != types::backup::label::TARGET) {
-            println!("{key}={value}");
-            survives_the_upgrade(level - 1, &spec_with(row.carrier, &key, value));
-        }
+fn a_name_that_was_stored_before_its_level_does_not_become_a_setting() {
+    for (level, carrier, key, value) in [
+        (1, Carrier::PortName, "swarm.localhost", ""),
+        (2, Carrier::ContainerLabel, "swarmd.run.privileged", "true"),
+        (3, Carrier::VolumeLabel, "swarm.volume.replicated", "any words"),
+        (4, Carrier::ContainerLabel, "swarmd.keep-logs", "false"),
+        (5, Carrier::VolumeLabel, "swarm.volume.multi-writer", "true"),
+    ] {
+        println!("{key}={value}");
+        survives_the_upgrade(level, &spec_with(carrier, key, value));
     }
 }
 
@@ -181,25 +159,23 @@ fn a_valid_setting_stays_one_and_its_service_can_be_scaled() {
     ] {
         let spec = spec_with(carrier, key, value);
         let mut world = before_the_upgrade(level, &spec);
-        world.leader.restart(world.now);
+        migrate(&mut world);
         scale(&mut world, spec.clone(), 2);
         assert_eq!(stored(&world).task, spec.task);
     }
     let spec = spec_with(Carrier::ContainerLabel, "swarmd.run.privileged", "true");
     let mut world = before_the_upgrade(3, &spec);
-    world.leader.restart(world.now);
+    migrate(&mut world);
     run(&mut world);
     assert_eq!(stored(&world), spec);
 }
 
 #[test]
-fn the_level_waits_for_the_names_and_containers_keep_their_labels() {
+fn containers_keep_their_labels() {
     let spec = spec_with(Carrier::ContainerLabel, "swarmd.run.privileged", "true");
     let mut world = before_the_upgrade(2, &spec);
-    assert_eq!(poll_level(&world), None);
-    world.leader.restart(world.now);
+    migrate(&mut world);
     let task = run(&mut world)[0];
-    assert!(poll_level(&world).is_some());
     let labels = types::naming::container_labels(world.state.tasks().get(task).unwrap(), None);
     assert_eq!(labels["swarmd.run.privileged"], "true");
 }
