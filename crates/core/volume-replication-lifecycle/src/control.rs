@@ -14,6 +14,10 @@ use crate::{Duty, Observed};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Control {
     /// Configures the device if necessary, and attaches the copy. It does not connect.
+    ///
+    /// The disk may be an older one, of which DRBD's metadata knows nothing. So except in
+    /// `Creating`, this marks every block for the next resync. On the primary, it also sets DRBD's
+    /// flag for a crashed primary, so that two copies of one generation still have a resync.
     Attach,
     /// Starts to connect to the peer. The caller spaces repeated attempts by a few seconds.
     Connect {
@@ -53,7 +57,7 @@ pub enum Control {
 pub fn control(order: &Order, node: NodeId, observed: &Observed) -> Option<Control> {
     let duty = Duty::new(order, node, observed);
     let Some(device) = observed.device else {
-        let has_copy = duty.is_member && observed.record.size > 0;
+        let has_copy = duty.uses_copy && observed.record.size > 0;
         return (has_copy && !observed.is_busy).then_some(Control::Attach);
     };
 
@@ -66,7 +70,7 @@ pub fn control(order: &Order, node: NodeId, observed: &Observed) -> Option<Contr
     if is_deposed {
         return step_down(device, observed);
     }
-    if !duty.is_member {
+    if !duty.uses_copy {
         return Some(Control::Down);
     }
 
@@ -101,7 +105,7 @@ fn may_connect(duty: &Duty<'_>, device: Device, observed: &Observed) -> bool {
         _ => observed.has_resync_permit || device.is_connected(),
     };
 
-    is_disk_safe && duty.is_member && duty.spec.phase.is_connected()
+    is_disk_safe && duty.uses_copy && duty.spec.phase.is_connected()
 }
 
 /// Takes the primary role from a node that has lost it in the cluster, or has lost its disk.

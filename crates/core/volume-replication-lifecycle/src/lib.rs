@@ -7,7 +7,8 @@
 //! The protocol is safe only if the caller keeps these rules:
 //!
 //! 1. It runs no step without an order that a confirmed leader has sent to this process.
-//! 2. It handles each order as [`admit`] says, and never during a control step.
+//! 2. It handles each order as [`admit`] says, and never during a control step. Before any step
+//!    for the order, it calls [`Record::follow`], and stores the record.
 //! 3. It reports only what it has observed after storing the spec that the report names.
 //! 4. Its `fence-peer` handler succeeds only while the write permit exists. Its
 //!    `before-resync-target` handler succeeds only by consuming the resync permit. A reboot
@@ -16,10 +17,12 @@
 //!    [`Control::KillUsers`] until the volume is bound again.
 //! 6. It adds to [`Record::finished`] only in the term in which the work began.
 //! 7. DRBD freezes a primary that has lost both its disk and its peer (`on-no-data-accessible`).
+//! 8. It raises the sequence number when [`WriteWatch`] says so, and reports only a stored one.
 //!
 //! `design/replicated-volumes.md` defines the terms, and explains why these rules suffice.
 
 mod control;
+mod sequence;
 #[cfg(test)]
 mod tests;
 mod work;
@@ -32,6 +35,7 @@ use types::replication::{
 };
 
 pub use self::control::{Control, control};
+pub use self::sequence::WriteWatch;
 pub use self::work::{Work, work};
 
 /// After this many refused connections in a term, the node reports that the copies are unrelated.
@@ -81,6 +85,10 @@ pub struct Record {
     pub file_system_size: u64,
     /// The volumes that this node has copied or deleted in their current stage.
     pub finished: BTreeSet<String>,
+    /// See [`CopyReport::sequence`].
+    pub sequence: u64,
+    /// Whether the copy is on an older disk than the cluster has seen. Such a copy is not attached.
+    pub is_restored: bool,
 }
 
 /// What a node remembers in memory, until the term changes.
@@ -90,6 +98,8 @@ pub struct TermProgress {
     pub connects: u32,
     /// Whether [`Control::KillUsers`] has succeeded since the last [`Control::Promote`].
     pub are_users_killed: bool,
+    /// Whether [`Work::Invalidate`] has succeeded.
+    pub is_invalidated: bool,
     /// Whether [`Control::Verify`] has succeeded.
     pub is_verify_started: bool,
     /// The bytes that DRBD counts as out of sync, once the comparison has ended with the peer still
@@ -104,9 +114,8 @@ pub enum Admission {
     Ignore,
     /// The node already has this spec.
     Known,
-    /// The node removes both permits, resets [`TermProgress`], calls [`Record::advance`], and
-    /// stores the spec durably. Only then does it create the resync permit, which therefore exists
-    /// at most once in a term.
+    /// The node removes both permits, resets [`TermProgress`], and stores the spec durably. Only
+    /// then does it create the resync permit, which therefore exists at most once in a term.
     Store {
         /// Whether to create the resync permit.
         grants_resync: bool,
@@ -148,17 +157,24 @@ pub fn report(stored: &GroupSpec, observed: &Observed, error: String) -> CopyRep
         .map(|(name, _)| name.clone())
         .collect();
 
+    // A snapshot can include the memory, and with it a device that still looks current. A restored
+    // copy never connects, so it asks for an empty one as an unrelated copy does.
+    let is_restored = observed.record.is_restored;
+    let cannot_connect = is_restored || observed.term.connects > REFUSALS_MAX;
+
     CopyReport {
         spec: stored.clone(),
         size: observed.record.size,
-        device: observed.device,
+        device: if is_restored { None } else { observed.device },
         may_resync: observed.has_resync_permit,
-        is_refused: observed.has_resync_permit && observed.term.connects > REFUSALS_MAX,
+        is_refused: observed.has_resync_permit && cannot_connect,
         is_mounted: observed.is_mounted,
         finished,
         differing_bytes: observed.term.differing_bytes,
         error,
         usage: observed.usage,
+        sequence: observed.record.sequence,
+        is_restored,
     }
 }
 
@@ -172,10 +188,38 @@ pub fn settle_use(spec: &GroupSpec, reported: u64, measured: u64) -> u64 {
 }
 
 impl Record {
+    /// Updates the record for an order that is not ignored. `stored` is the spec before that order.
+    pub fn follow(&mut self, stored: Option<&GroupSpec>, order: &Order, node: NodeId) {
+        let spec = &order.spec;
+        let is_new_term = stored != Some(spec);
+
+        // An operator accepts the loss that is known by now, and none that the check below finds.
+        if is_new_term && spec.is_forced && spec.primary == node {
+            self.is_restored = false;
+        }
+        if self.sequence < order.known_sequence {
+            self.is_restored = self.size > 0;
+            self.sequence = order.known_sequence;
+        }
+
+        // Terms also exceed the numbers of a copy that this node has had before.
+        if is_new_term {
+            self.sequence = self.sequence.saturating_add(1).max(spec.term);
+        }
+        if is_new_term && let Some(stored) = stored {
+            self.forget_stale_work(stored, spec);
+        }
+    }
+
+    /// Forgets a copy that is deleted, or is about to be replaced. The sequence number continues.
+    pub fn forget_copy(&mut self) {
+        *self = Self { sequence: self.sequence, ..Self::default() };
+    }
+
     /// Forgets the finished work that may not be current under a new spec. A node that has missed
     /// a term cannot tell whether tasks changed the data in between, so only `Exported` and
     /// `Removing`, which cannot be undone, are remembered across terms.
-    pub fn advance(&mut self, old: &GroupSpec, new: &GroupSpec) {
+    fn forget_stale_work(&mut self, old: &GroupSpec, new: &GroupSpec) {
         let stage_in =
             |spec: &GroupSpec, name: &str| spec.volumes.get(name).map(|member| member.stage);
         self.finished.retain(|name| {
@@ -190,12 +234,16 @@ impl Record {
 #[derive(Debug, Clone, Copy)]
 struct Duty<'a> {
     spec: &'a GroupSpec,
-    /// Whether the node is the primary, keeps its copy, and need not step down to attach it again.
+    /// Whether the node is the primary, uses its copy, and need not step down to attach it again.
     is_primary: bool,
     /// Whether the node is the primary or the standby, and keeps its copy.
     is_member: bool,
     /// Whether the node must delete its copy, for good or to start over.
     discards_copy: bool,
+    /// Whether the node has yet to declare its copy unusable.
+    invalidates_copy: bool,
+    /// Whether the node is a member, and its copy may be attached.
+    uses_copy: bool,
 }
 
 impl<'a> Duty<'a> {
@@ -209,6 +257,10 @@ impl<'a> Duty<'a> {
             && record.created_term < spec.reset_term;
         let discards_copy = order.is_obsolete || starts_over;
 
+        let is_member = spec.involves(node) && !discards_copy;
+        let invalidates_copy = order.must_invalidate && !observed.term.is_invalidated;
+        let uses_copy = is_member && !record.is_restored && !invalidates_copy;
+
         // Without its disk, a primary continues on the peer's only as long as they are paired.
         let has_no_data = observed.device.is_some_and(|device| {
             let has_peer =
@@ -218,9 +270,11 @@ impl<'a> Duty<'a> {
 
         Self {
             spec,
-            is_primary: spec.primary == node && !discards_copy && !has_no_data,
-            is_member: spec.involves(node) && !discards_copy,
+            is_primary: spec.primary == node && uses_copy && !has_no_data,
+            is_member,
             discards_copy,
+            invalidates_copy,
+            uses_copy,
         }
     }
 

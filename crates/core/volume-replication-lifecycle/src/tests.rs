@@ -46,6 +46,8 @@ fn order_with(phase: GroupPhase, stage: MemberStage) -> Order {
         spec,
         secret: <_>::default(),
         is_obsolete: phase == Deleting,
+        known_sequence: 0,
+        must_invalidate: false,
     }
 }
 
@@ -56,12 +58,7 @@ fn order(phase: GroupPhase) -> Order {
 /// A copy whose device does not have the primary role.
 fn secondary(link: LinkState, disk: DiskState, peer_disk: DiskState) -> Observed {
     Observed {
-        record: Record {
-            size: SIZE,
-            created_term: 1,
-            file_system_size: SIZE,
-            finished: BTreeSet::new(),
-        },
+        record: Record { size: SIZE, created_term: 1, file_system_size: SIZE, ..Record::default() },
         device: Some(Device {
             is_primary: false,
             link,
@@ -265,7 +262,7 @@ fn copies_a_volume_again_in_each_term() {
         (Removing, Removing, true),
     ] {
         let mut record = Record { finished: [data()].into(), ..Record::default() };
-        record.advance(&order_with(Paired, old).spec, &order_with(Alone, new).spec);
+        record.follow(Some(&order_with(Paired, old).spec), &order_with(Alone, new), PRIMARY);
         assert_eq!(record.finished.contains("data"), is_kept, "{old:?} {new:?}");
     }
 }
@@ -299,4 +296,53 @@ fn the_use_is_reported_in_steps_and_only_for_a_group_that_grows() {
     spec.volumes.values_mut().for_each(|member| member.grows = true);
     let reported = [41, 42, 38, 0].map(|measured| settle_use(&spec, 40, measured));
     assert_eq!(reported, [40, 42, 38, 0]);
+}
+
+#[test]
+fn a_forced_promotion_accepts_only_an_older_disk_that_is_already_known() {
+    let stored = order(Alone).spec;
+    let mut forced = order(Alone);
+    (forced.spec.term, forced.spec.is_forced) = (TERM + 1, true);
+
+    for (node, known_sequence, stays_restored) in
+        [(PRIMARY, 50, false), (PRIMARY, 51, true), (STANDBY, 50, true)]
+    {
+        let mut record = Record { size: SIZE, sequence: 50, is_restored: true, ..<_>::default() };
+        record.follow(Some(&stored), &Order { known_sequence, ..forced.clone() }, node);
+
+        assert_eq!((record.is_restored, record.sequence), (stays_restored, known_sequence + 1));
+    }
+}
+
+#[test]
+fn a_restored_copy_is_never_attached_connected_or_promoted() {
+    for (phase, node, disk) in situations() {
+        let mut seen = secondary(StandAlone, disk, Outdated);
+        (seen.record.is_restored, seen.has_resync_permit) = (true, true);
+        assert_eq!(control(&order(phase), node, &seen), Some(Control::Down));
+        assert!(!report(&order(phase).spec, &seen, String::new()).is_up_to_date());
+
+        seen.device = None;
+        assert_eq!(control(&order(phase), node, &seen), None);
+    }
+}
+
+#[test]
+fn the_sequence_number_rises_once_in_each_period_with_writes_and_at_the_end_of_a_resync() {
+    let syncing = secondary(Resyncing, UpToDate, Inconsistent).device;
+    let in_sync = secondary(Connected, UpToDate, UpToDate).device;
+    let mut watch = WriteWatch::default();
+
+    for (millis, phase, device, written, is_due) in [
+        (500, Syncing, syncing, 1, false),
+        (1_000, Syncing, syncing, 2, true),
+        (2_000, Syncing, syncing, 2, false),
+        (2_200, Syncing, in_sync, 2, true),
+        (4_000, Paired, in_sync, 3, false),
+        (5_000, Paired, in_sync, 3, true),
+        (10_000, Paired, in_sync, 3, false),
+    ] {
+        let now = std::time::Duration::from_millis(millis);
+        assert_eq!(watch.is_due(phase, device, written, now), is_due, "at {millis} ms");
+    }
 }

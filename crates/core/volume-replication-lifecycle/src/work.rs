@@ -15,8 +15,11 @@ pub enum Work {
     /// Creates the copy with empty metadata, or extends it to the size of the spec. It sets
     /// `Record::size`, and for a new copy `Record::created_term`.
     Allocate,
-    /// Deletes the copy, and resets the record.
+    /// Deletes the copy, and calls `Record::forget_copy`.
     Destroy,
+    /// Gives the copy empty metadata, so that DRBD overwrites every block that differs from the
+    /// peer's. It clears `Record::is_restored`.
+    Invalidate,
     /// Creates the file system, and sets `Record::file_system_size`.
     Format,
     /// Mounts the file system.
@@ -65,6 +68,9 @@ pub fn work(order: &Order, node: NodeId, observed: &Observed) -> Option<Work> {
     }
     if !duty.is_member {
         return None;
+    }
+    if duty.invalidates_copy && observed.record.size > 0 {
+        return observed.device.is_none().then_some(Work::Invalidate);
     }
 
     // Guards and mounts come first, so that a full disk, which fails a growth, stops no task.

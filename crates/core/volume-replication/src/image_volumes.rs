@@ -9,7 +9,6 @@
 //! `design/decisions/0517-replicate-image-volumes-as-members-of-the-group-around-them.md`.
 
 use cluster_state::State;
-use types::level::{GROWING_VOLUMES, INNER_VOLUMES};
 use types::replication::project::Coverage;
 use types::replication::{GroupPhase, MemberStage, Replication, ReplicationGroup};
 use types::{ServiceSpec, Task, TaskState};
@@ -38,11 +37,11 @@ pub(crate) fn demand(
     if view.replication_group_of(volume).is_some() {
         return Some(inherited);
     }
-    if inherited == Replication::Off || view.feature_level() < INNER_VOLUMES {
+    if inherited == Replication::Off {
         return None;
     }
     if inherited == Replication::Auto {
-        return (view.feature_level() >= GROWING_VOLUMES).then_some(inherited);
+        return Some(inherited);
     }
     if Coverage::of(data.spec) == Some(Coverage::On) && can_grow(view, claim.node) {
         return Some(inherited);

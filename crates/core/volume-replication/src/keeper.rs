@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use cluster_state::{Action, Change, Key, Plan, State, Step};
 use types::id::ReplicationGroupId;
-use types::level::REPLICATED_VOLUMES;
 use types::replication::{GroupPhase, ReplicationGroup};
 use types::{Entropy, Timestamp};
 
@@ -60,7 +59,7 @@ impl ReplicationKeeper {
         let mut plan = Plan::default();
         let is_due = self.wake_at.is_some_and(|wake_at| wake_at <= now);
         let was_stale = std::mem::take(&mut self.is_stale);
-        if !(was_stale || is_due) || view.feature_level() < REPLICATED_VOLUMES {
+        if !was_stale && !is_due {
             plan.wake_at = self.wake_at;
             return plan;
         }

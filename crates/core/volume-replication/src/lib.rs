@@ -25,6 +25,7 @@ mod members;
 mod nodes;
 mod phases;
 mod placement;
+mod previous;
 pub mod quota;
 mod recovery;
 mod removed;

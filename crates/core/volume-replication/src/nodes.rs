@@ -1,11 +1,13 @@
 //! The orders for a node, and the storing of its report.
 
 use cluster_state::{Action, State};
-use types::level::GROWING_VOLUMES;
-use types::replication::{GroupPhase, MemberStage, NodeReport, Order, ReplicationGroup, Usage};
+use types::id::ReplicationGroupId;
+use types::level::PROVEN_COPIES;
+use types::replication::{GroupPhase, NodeReport, Order, ReplicationGroup};
 use types::{Inventory, NodeId, SecretBytes};
 
 use crate::copies::Copies;
+use crate::{phases, previous};
 
 /// Returns the orders for a node. Pass a committed state, because nodes cannot undo an order.
 pub fn orders(view: &State, node: NodeId) -> Vec<Order> {
@@ -30,7 +32,16 @@ fn order_for(view: &State, group: &ReplicationGroup, node: NodeId) -> Option<Ord
         spec: spec.clone(),
         secret: if is_in_pair { group.secret.clone() } else { SecretBytes::default() },
         is_obsolete: !is_in_pair && needs_no_other_copy(view, group),
+        known_sequence: known_sequence(view, group.id, node),
+        must_invalidate: spec.primary == node && phases::must_invalidate_primary(view, group),
     })
+}
+
+/// The highest sequence number that a node has reported for its copy, in any epoch.
+fn known_sequence(view: &State, group: ReplicationGroupId, node: NodeId) -> u64 {
+    let inventory = view.inventories().get(node);
+    let copy = inventory.and_then(|inventory| inventory.replication.copies.get(&group));
+    copy.map_or(0, |copy| copy.sequence)
 }
 
 /// Whether the copies on former nodes of the group can be deleted without risk.
@@ -46,8 +57,13 @@ fn needs_no_other_copy(view: &State, group: &ReplicationGroup) -> bool {
 /// the node has no inventory yet.
 pub fn report(view: &State, node: NodeId, mut report: NodeReport) -> Option<Action> {
     report.epoch = view.epoch();
-    if view.feature_level() < GROWING_VOLUMES {
-        omit_growth(&mut report);
+    for (group, copy) in &mut report.copies {
+        if view.feature_level() < PROVEN_COPIES {
+            (copy.sequence, copy.is_restored) = (0, false);
+        } else if !previous::is_unnumbered(copy) {
+            // Only the node can tell an older disk from a report that a newer one has overtaken.
+            copy.sequence = copy.sequence.max(known_sequence(view, *group, node));
+        }
     }
 
     let inventory = view.inventories().get(node)?;
@@ -57,21 +73,4 @@ pub fn report(view: &State, node: NodeId, mut report: NodeReport) -> Option<Acti
 
     let next = Inventory { replication: report, ..Inventory::clone(inventory) };
     Some(Action::Update(next.into()))
-}
-
-/// Leaves a report as a node of 0.6.0 would send it. The node repeats it within a minute, so the
-/// rest arrives soon after the level has risen.
-fn omit_growth(report: &mut NodeReport) {
-    report.room_bytes = None;
-    for copy in report.copies.values_mut() {
-        copy.usage = Usage::default();
-
-        // A restored cluster state may have a lower level than the spec that the node has stored.
-        for member in copy.spec.volumes.values_mut() {
-            member.grows = false;
-            if member.stage == MemberStage::Precopying {
-                member.stage = MemberStage::Joining;
-            }
-        }
-    }
 }

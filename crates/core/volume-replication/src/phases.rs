@@ -25,6 +25,7 @@ use types::{Availability, NodeId, NodeState};
 use crate::commit::next_term;
 use crate::copies::Copies;
 use crate::placement::{Need, choose_node, colocated_with, failover_obstacle, rejects_copy};
+use crate::previous;
 use crate::timer::Timer;
 
 /// How long a creation or a switchover may take.
@@ -85,6 +86,27 @@ pub(crate) fn wants_switchover(view: &State, group: &ReplicationGroup) -> bool {
         let is_leaving = node.spec.availability == Availability::Drain || node.is_in_maintenance();
         is_leaving || group.destination.is_some()
     })
+}
+
+/// Whether the primary must give up its copy, because the standby's is current and cannot take over.
+///
+/// DRBD would send the copy of the former primary to the standby, even from an older disk. Nobody
+/// writes in `Fencing`, so the standby stays current for as long as this order holds.
+pub(crate) fn must_invalidate_primary(view: &State, group: &ReplicationGroup) -> bool {
+    let Copies { primary: Some(primary), standby: Some(standby) } = Copies::of(view, group) else {
+        return false;
+    };
+
+    // The order must last while the node has detached its copy to carry it out.
+    let may_be_older = !primary.is_primary()
+        && !matches!(disk_state(primary), DiskState::UpToDate | DiskState::Inconsistent);
+
+    group.spec.phase == GroupPhase::Fencing
+        && may_be_older
+        && !previous::is_unnumbered(primary)
+        && standby.is_current_and_isolated()
+        && group.spec.standby.is_some_and(|node| !view.is_node_lost(node))
+        && failover_obstacle(view, group).is_some()
 }
 
 fn disk_state(copy: &CopyReport) -> DiskState {
@@ -148,10 +170,10 @@ impl<'a> Decision<'a> {
     fn leave_creating(&mut self) -> Option<ReplicationGroup> {
         // Nothing repairs copies that a fault has separated, because there is no resync permit.
         let Copies { primary, standby } = self.copies;
-        let has_stale_copy = primary
-            .into_iter()
-            .chain(standby)
-            .any(|copy| matches!(disk_state(copy), DiskState::Consistent | DiskState::Outdated));
+        let has_stale_copy = primary.into_iter().chain(standby).any(|copy| {
+            copy.is_restored
+                || matches!(disk_state(copy), DiskState::Consistent | DiskState::Outdated)
+        });
         let is_spoiled = has_stale_copy
             || primary.is_some_and(|copy| copy.is_up_to_date() && !copy.is_in_sync());
         let timeout = if is_spoiled { CREATION_DELAY } else { STEP_TIMEOUT };
@@ -351,6 +373,10 @@ impl<'a> Decision<'a> {
             return if is_due { self.enter_with_swapped_roles(GroupPhase::Alone) } else { None };
         }
 
+        if must_invalidate_primary(self.view, self.group) {
+            return None;
+        }
+
         // Only DRBD can tell which copy is newer. Nothing fails over from then on, so both nodes
         // must be there.
         let is_standby_unfit = standby.is_some_and(|copy| !can_fail_over || !copy.is_up_to_date());
@@ -373,6 +399,11 @@ impl<'a> Decision<'a> {
         let primary = self.live_primary()?;
         if !primary.is_primary() || !primary.is_up_to_date() || primary.is_frozen() {
             return None;
+        }
+
+        // The operator has accepted the copy as it was then, and no older disk that comes later.
+        if self.group.spec.is_forced {
+            return Some(self.enter(GroupPhase::Alone));
         }
 
         if let Some(node) = self.replacement_standby() {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use cluster_state::State;
-use types::level::INNER_VOLUMES;
 use types::replication::{GroupPhase, GroupSpec, MemberStage, ReplicationGroup};
 use types::{Availability, Node, NodeId};
 use volume_claims::{FIRST_COPY, Group, ImageData};
@@ -68,7 +67,7 @@ pub(crate) fn colocated_with(view: &State, group: &ReplicationGroup) -> Group {
 pub fn lacks_space(view: &State, node: NodeId, size: u64) -> Option<String> {
     let Some(report) = view.replication_report(node) else {
         let reason = "it has not reported on its disks, which takes a moment after a join, and \
-                      needs swarmd 0.4.0 or later with a Docker Engine";
+                      needs swarmd with a Docker Engine";
         return Some(reason.to_owned());
     };
     if !report.unsupported.is_empty() {
@@ -258,9 +257,7 @@ fn explain_unreplicated(view: &State, group: &ReplicationGroup, volume: &str) ->
     if let Some(ImageData { spec, path: Some(path), outer, holds_files, .. }) = data {
         let service = &spec.annotations.name;
         let is_inside = outer.is_some_and(types::container::Mount::is_replicated);
-        let hint = if is_inside && view.feature_level() < INNER_VOLUMES {
-            format!("finish the upgrade; replicating it needs feature level {INNER_VOLUMES}")
-        } else if is_inside && !holds_files {
+        let hint = if is_inside && !holds_files {
             "restart the service, which replicates that volume while it is empty".to_owned()
         } else if is_inside {
             "deploy with x-replicated: false, and then with a size that includes these files"

@@ -11,6 +11,8 @@ use crate::placement::{Need, choose_node, colocated_with, failover_obstacle, sta
 use crate::requests::is_usable;
 use crate::{Refusal, growth, phases, removed};
 
+const HAS_OLDER_DISK: &str = "has returned with an older disk, such as one from a snapshot";
+
 /// The state of a group in a user's terms.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
@@ -100,6 +102,8 @@ fn explain_unavailable(view: &State, group: &ReplicationGroup) -> Option<Refusal
 
     let cause = if group.epoch != view.epoch() {
         "the cluster was recovered, and its nodes have not confirmed which copy is current".into()
+    } else if let Some(problem) = explain_restored_primary(view, group) {
+        return Some(problem);
     } else if view.is_node_lost(spec.primary) {
         let standby = last_report(view, group, spec.standby);
         let is_current =
@@ -114,31 +118,93 @@ fn explain_unavailable(view: &State, group: &ReplicationGroup) -> Option<Refusal
         }
     } else if primary.is_some_and(|copy| copy.spec.term > spec.term) {
         format!("node {name} has a newer record of it than the cluster")
+    } else if primary.is_some_and(is_being_rebuilt) {
+        let cause = format!("the copy on node {name} is being rebuilt from the standby's");
+        return Some(Refusal::new(cause, "keep both nodes running until that has ended"));
     } else if primary.is_some_and(|copy| !copy.is_up_to_date() && !copy.is_primary()) {
         format!("the copy on node {name} is not known to be current")
     } else {
         return None;
     };
 
+    let cause = match spec.standby.filter(|node| is_restored(view, group, *node)) {
+        Some(node) => format!("{cause}; node {} {HAS_OLDER_DISK}", view.node_name(node)),
+        None => cause,
+    };
+    Some(Refusal::new(cause, recovery_hint(view, group)))
+}
+
+fn is_being_rebuilt(copy: &CopyReport) -> bool {
+    copy.device.is_some_and(|device| device.link == LinkState::Resyncing) && !copy.is_up_to_date()
+}
+
+/// Whether a node has last reported that its copy is on an older disk.
+fn is_restored(view: &State, group: &ReplicationGroup, node: NodeId) -> bool {
+    view.replicated_copy(group.id, node).is_some_and(|copy| copy.is_restored)
+}
+
+/// Why the volume is unavailable while its primary has an older disk.
+fn explain_restored_primary(view: &State, group: &ReplicationGroup) -> Option<Refusal> {
+    let spec = &group.spec;
+    if !is_restored(view, group, spec.primary) {
+        return None;
+    }
+
+    let cause = format!("node {} {HAS_OLDER_DISK}", view.node_name(spec.primary));
+    let standby = last_report(view, group, spec.standby);
+    if !spec.phase.is_degraded() && standby.is_some_and(CopyReport::is_up_to_date) {
+        return Some(Refusal::new(cause, "wait until the standby's copy has replaced that one"));
+    }
+
+    let cause = match spec.standby.filter(|node| is_restored(view, group, *node)) {
+        Some(node) => format!("{cause}, and so has node {}", view.node_name(node)),
+        None => format!("{cause}, and no other copy is known to be current"),
+    };
     Some(Refusal::new(cause, recovery_hint(view, group)))
 }
 
 fn recovery_hint(view: &State, group: &ReplicationGroup) -> String {
-    // The pair is preferred, but a former standby may still have a copy.
-    let usable = [group.spec.primary]
-        .into_iter()
-        .chain(group.spec.standby)
-        .chain(view.nodes().iter().map(|node| node.id))
-        .find(|node| last_report(view, group, Some(*node)).is_some_and(is_usable));
+    let pair = || [group.spec.primary].into_iter().chain(group.spec.standby);
+    let remedy = if pair().any(|node| is_restored(view, group, node)) {
+        "bring both of its nodes back with their latest disks, or restore it from a backup"
+    } else {
+        "bring both of its nodes back"
+    };
 
-    match usable.zip(group.spec.volumes.keys().next()) {
-        Some((node, volume)) => format!(
-            "bring both of its nodes back; to continue on the copy of node {}, which may lack the \
-             latest writes, run `swarmctl volume promote {volume} {node} --force`",
-            view.node_name(node)
-        ),
-        None => "bring its nodes back, or restore it from a backup".to_owned(),
+    let usable = best_usable_copy(view, group);
+    let Some((node, volume)) = usable.zip(group.spec.volumes.keys().next()) else {
+        return "bring its nodes back, or restore it from a backup".to_owned();
+    };
+    let loss = if is_restored(view, group, node) {
+        "which lacks the writes since its snapshot"
+    } else {
+        "which may lack the latest writes"
+    };
+    let name = view.node_name(node);
+    let command = format!("swarmctl volume promote {volume} {node} --force");
+    let hint = format!("{remedy}; to continue on the copy of node {name}, {loss}, run `{command}`");
+
+    match group.spec.peer_of(node) {
+        Some(peer) if is_restored(view, group, node) => {
+            format!("{hint}, unless the copy of node {} is newer", view.node_name(peer))
+        }
+        _ => hint,
     }
+}
+
+/// Returns the node whose copy is the most likely to have the latest writes.
+fn best_usable_copy(view: &State, group: &ReplicationGroup) -> Option<NodeId> {
+    let spec = &group.spec;
+    let mut pair: Vec<_> = [spec.primary].into_iter().chain(spec.standby).collect();
+
+    // A standby that was already behind may be older than the primary's snapshot.
+    if !spec.phase.is_degraded() {
+        pair.sort_by_key(|node| is_restored(view, group, *node));
+    }
+
+    // A former standby may still have a copy.
+    let mut nodes = pair.into_iter().chain(view.nodes().iter().map(|node| node.id));
+    nodes.find(|node| last_report(view, group, Some(*node)).is_some_and(is_usable))
 }
 
 /// Why a primary whose disk has failed keeps serving from the standby's. The group stays paired
@@ -184,6 +250,11 @@ fn explain_degraded(view: &State, group: &ReplicationGroup) -> Refusal {
     let spec = &group.spec;
     let reason = match spec.standby.filter(|id| view.nodes().contains(*id)) {
         Some(id) if view.is_node_lost(id) => format!("node {} is down", view.node_name(id)),
+        Some(id) if is_restored(view, group, id) => {
+            let name = view.node_name(id);
+            let cause = format!("it has one current copy, because node {name} {HAS_OLDER_DISK}");
+            return Refusal::new(cause, "keep the primary's node running until that is rebuilt");
+        }
         Some(id) => format!("node {} is not connected", view.node_name(id)),
         None => "its standby was removed".to_owned(),
     };

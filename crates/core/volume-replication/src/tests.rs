@@ -6,6 +6,7 @@ mod creation;
 mod failures;
 mod growth;
 mod image_volumes;
+mod older_disks;
 mod recovery;
 mod requests;
 mod states;
@@ -123,6 +124,8 @@ fn report_copy(world: &mut World, node: u128, fault: impl FnOnce(&mut CopyReport
         }),
         may_resync: false,
         is_refused: false,
+        sequence: 0,
+        is_restored: false,
         is_mounted: is_primary,
         finished: spec.volumes.keys().cloned().collect(),
         differing_bytes: None,

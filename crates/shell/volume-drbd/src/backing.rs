@@ -59,6 +59,13 @@ impl Backing {
     pub(crate) async fn create(&self, programs: &Programs, size: u64) -> Result<()> {
         self.destroy(programs).await?;
         self.allocate(size).await?;
+        self.invalidate(programs).await
+    }
+
+    /// Gives a copy that is not attached the metadata of a new one. Its data stays, so that a resync
+    /// sends only the blocks that differ.
+    pub(crate) async fn invalidate(&self, programs: &Programs) -> Result<()> {
+        let size = self.data.metadata().cannot("read", &self.data)?.len();
         let meta = attach(programs, &self.meta).await?;
         device::create_metadata(programs, Path::new(&meta)).await?;
         // `drbdmeta` may have punched holes.

@@ -53,8 +53,8 @@ const DISK_OPTIONS: [&str; 6] = [
 /// A comparison cannot use CRC32C. A block of ext4's metadata ends with that checksum, which gives
 /// all versions of the block the same one.
 ///
-/// A resync compares checksums first. Most blocks of a new copy are zeros, and most of those that a
-/// power cut marks have not changed.
+/// A resync compares checksums first. Most blocks of a new copy are zeros, and most of those that
+/// are marked after a reboot have not changed.
 const NET_OPTIONS: [&str; 11] = [
     "--protocol=C",
     "--ping-int=1",
@@ -68,6 +68,30 @@ const NET_OPTIONS: [&str; 11] = [
     "--csums-alg=sha256",
     "--cram-hmac-alg=sha256",
 ];
+
+/// How far DRBD may rely on the metadata of a copy that it attaches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trust {
+    /// The copy is new.
+    Full,
+    /// The disk may be an older one, so the next resync compares all blocks.
+    NoBitmap,
+    /// The same, and the copy is the source of a resync if its peer has the same generation.
+    /// Without a crashed primary, DRBD would take two such copies for equal.
+    CrashedPrimary,
+}
+
+impl Trust {
+    /// The argument of `drbdmeta set-gi`: four generations and seven flags, of which the empty ones
+    /// keep their values. The fifth flag asks for a full resync, and the last is the crashed primary.
+    fn flags(self) -> Option<&'static str> {
+        match self {
+            Self::Full => None,
+            Self::NoBitmap => Some("::::::::1"),
+            Self::CrashedPrimary => Some("::::::::1::1"),
+        }
+    }
+}
 
 /// The DRBD device of a copy.
 #[derive(Debug, Clone)]
@@ -135,7 +159,7 @@ fn check_version(version: &str) -> Result<()> {
     }
 }
 
-/// Writes the metadata of a new copy to an empty device.
+/// Writes the metadata of a new copy to a device, in place of any that it has.
 pub(crate) async fn create_metadata(programs: &Programs, device: &Path) -> Result<()> {
     let args: [Arg<'_>; 6] = [&"--force", &"-", &"v08", &device, &"flex-external", &"create-md"];
     programs.run("drbdmeta", &args).await.map(drop)
@@ -227,7 +251,12 @@ impl Drbd {
         Ok(())
     }
 
-    pub(crate) async fn attach(&self, programs: &Programs, [data, meta]: [&str; 2]) -> Result<()> {
+    pub(crate) async fn attach(
+        &self,
+        programs: &Programs,
+        [data, meta]: [&str; 2],
+        trust: Trust,
+    ) -> Result<()> {
         // DRBD never completes a flush that the disk completes during a freeze. So the kernel must
         // drop flushes before they reach it, which is safe because the data file is synchronous.
         // Newer kernels reset this when DRBD attaches, so the file system sends no flushes either.
@@ -236,9 +265,16 @@ impl Drbd {
         if (self.status()?).is_some_and(|status| status.device.disk != DiskState::Diskless) {
             return Ok(());
         }
-        let (minor, kind) = (self.minor().to_string(), "flex-external");
-        // After a power cut, this marks the blocks that were being written for the next resync.
-        (programs.run("drbdmeta", &[&minor, &"v08", &meta, &kind, &"apply-al"])).await?;
+
+        // After a power cut, DRBD attaches a copy only once its activity log has been applied.
+        let minor = self.minor().to_string();
+        let kind = "flex-external";
+        programs.run("drbdmeta", &[&minor, &"v08", &meta, &kind, &"apply-al"]).await?;
+        if let Some(flags) = trust.flags() {
+            let args: [Arg<'_>; 7] = [&"--force", &minor, &"v08", &meta, &kind, &"set-gi", &flags];
+            programs.run("drbdmeta", &args).await?;
+        }
+
         let args = ["attach", &minor, data, meta, "flexible"];
         setup(programs, &[&args[..], &DISK_OPTIONS].concat()).await
     }

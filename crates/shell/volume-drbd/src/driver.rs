@@ -70,6 +70,7 @@ struct Driver {
     unsupported: String,
     free_bytes: u64,
     room_bytes: u64,
+    started: Instant,
 }
 
 /// Follows the orders for this node until the future is dropped. That leaves DRBD running.
@@ -107,6 +108,7 @@ pub async fn run(config: Config) -> ! {
         unsupported: String::new(),
         free_bytes: 0,
         room_bytes: 0,
+        started: Instant::now(),
     };
     let session = Session { cluster, orders, images, report: reports };
 
@@ -209,8 +211,9 @@ impl Driver {
             link: Some((node, self.config.plane.clone())),
             imports: Imports::default(),
         });
-        let mut follower = Follower::new((id, node), host, stored, self.copies.clone());
-        follower.report().await;
+        let mut follower =
+            Follower::new((id, node), host, stored, self.copies.clone(), self.started);
+        follower.report(None).await;
 
         let task = self.followers.spawn(follower.run(self.orders.clone()));
         self.followed.insert(task.id(), id);

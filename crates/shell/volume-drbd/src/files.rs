@@ -3,10 +3,11 @@
 
 use std::fmt::Display;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
+use atomic_write_file::AtomicWriteFile;
 pub(crate) use volume_replica::Result;
 
 /// Adds what was attempted to an error.
@@ -65,11 +66,11 @@ pub(crate) fn remove(path: &Path) -> Result<()> {
     removed.map(drop).cannot("remove", path)
 }
 
-/// Replaces a file atomically, but not durably.
+/// Replaces a file atomically.
 pub(crate) fn replace(path: &Path, text: &str) -> Result<()> {
-    let new = path.with_extension("new");
-    let written = fs::write(&new, text).and_then(|()| fs::rename(&new, path));
-    written.cannot("write", path)
+    let mut file = AtomicWriteFile::open(path).cannot("write", path)?;
+    file.write_all(text.as_bytes()).cannot("write", path)?;
+    file.commit().cannot("write", path)
 }
 
 /// Makes the creation, renaming or removal of a path durable.

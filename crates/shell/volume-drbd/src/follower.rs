@@ -20,7 +20,7 @@ use types::NodeId;
 use types::id::ReplicationGroupId;
 use types::replication::{CopyReport, GroupPhase, GroupSpec, LinkState, MemberStage, Order, Usage};
 use volume_replication_lifecycle::{
-    self as lifecycle, Admission, Control, Observed, TermProgress, Work,
+    self as lifecycle, Admission, Control, Observed, TermProgress, Work, WriteWatch,
 };
 
 use self::lane::Lane;
@@ -53,6 +53,9 @@ pub(crate) struct Follower {
     stored: Option<Stored>,
     term: TermProgress,
     connected_at: Option<Instant>,
+    writes: WriteWatch,
+    /// When the driver started. All followers measure the periods of their sequence numbers from it.
+    started: Instant,
     /// The use of the file system that was last reported.
     used_bytes: u64,
     /// The attempts to store the spec of a term.
@@ -75,6 +78,7 @@ impl Follower {
         host: Arc<dyn Host>,
         stored: Option<Stored>,
         reports: watch::Sender<Reports>,
+        started: Instant,
     ) -> Self {
         Self {
             id,
@@ -84,6 +88,8 @@ impl Follower {
             stored,
             term: TermProgress::default(),
             connected_at: None,
+            writes: WriteWatch::default(),
+            started,
             used_bytes: 0,
             admission: Lane::new(id),
             control: Lane::new(id),
@@ -123,7 +129,7 @@ impl Follower {
         {
             order = None;
         }
-        let Some((facts, observed)) = self.report().await else {
+        let Some((facts, observed)) = self.report(order.as_ref()).await else {
             return Next::Wait;
         };
         let Some(order) = order else {
@@ -153,13 +159,13 @@ impl Follower {
         let stored = self.stored.as_ref().map(|stored| &stored.spec);
         let grants_resync = match lifecycle::admit(stored, order, self.node) {
             Admission::Ignore => return false,
-            Admission::Known => return true,
+            Admission::Known => return self.check_sequence(order).await,
             Admission::Store { grants_resync } => grants_resync,
         };
         if !self.admission.is_due(&order.spec.term) {
             return false;
         }
-        let result = self.begin_term(&order.spec).await;
+        let result = self.begin_term(order).await;
         let is_stored = result.is_ok();
         let result = if is_stored && grants_resync { self.host.permit_resync() } else { result };
         match result {
@@ -169,15 +175,40 @@ impl Follower {
         is_stored
     }
 
-    /// Revokes the previous term's permits, stores the new spec, and cancels any running work.
-    async fn begin_term(&mut self, spec: &GroupSpec) -> Result<()> {
-        self.host.revoke_permits().await?;
+    /// Compares the record with an order of its term. Returns whether the result is stored.
+    async fn check_sequence(&mut self, order: &Order) -> bool {
+        if !self.admission.is_due(&order.spec.term) {
+            return false;
+        }
 
-        let advanced = self.stored.clone().map(|mut old| {
-            old.record.advance(&old.spec, spec);
-            old.record
-        });
-        self.store(Stored { spec: spec.clone(), record: advanced.unwrap_or_default() }).await?;
+        let result = self.store_order(order).await;
+        let is_stored = result.is_ok();
+        match result {
+            Ok(()) => self.admission.rest(),
+            Err(_) => self.admission.record(order.spec.term, result, RETRY_DELAY_MAX),
+        }
+        is_stored
+    }
+
+    /// Stores the spec of an order, and what the order means for the record.
+    async fn store_order(&mut self, order: &Order) -> Result<()> {
+        let old = self.stored.as_ref();
+        let mut record = old.map_or_default(|old| old.record.clone());
+        let was_restored = record.is_restored;
+        record.follow(old.map(|old| &old.spec), order, self.node);
+
+        if record.is_restored && !was_restored {
+            tracing::warn!(group = %self.id, "the copy is on an older disk, and is not used");
+        }
+        self.store(Stored { spec: order.spec.clone(), record }).await
+    }
+
+    /// Revokes the previous term's permits, stores the new spec, and cancels any running work.
+    async fn begin_term(&mut self, order: &Order) -> Result<()> {
+        self.host.revoke_permits().await?;
+        self.store_order(order).await?;
+
+        let spec = &order.spec;
         let phase = spec.phase.name();
         tracing::info!(group = %self.id, term = spec.term, phase, "the group has a new spec");
 
@@ -200,9 +231,18 @@ impl Follower {
     }
 
     /// Observes the copy, and publishes its report. If that fails, the last report stays.
-    pub(crate) async fn report(&mut self) -> Option<(Facts, Observed)> {
+    pub(crate) async fn report(&mut self, order: Option<&Order>) -> Option<(Facts, Observed)> {
+        let facts = self.host.observe(&self.stored.as_ref()?.spec).await;
+
+        // An older disk must not catch up with the cluster's number before an order reveals it.
+        if let (Ok(facts), Some(_)) = (&facts, order)
+            && let Err(error) = self.advance_sequence(facts).await
+        {
+            tracing::warn!(group = %self.id, error, "cannot store the sequence number of a copy");
+        }
+
         let stored = self.stored.clone()?;
-        let (report, observed) = match self.host.observe(&stored.spec).await {
+        let (report, observed) = match facts {
             Ok(facts) => {
                 self.watch_comparison(&facts);
                 self.used_bytes =
@@ -228,6 +268,20 @@ impl Follower {
             |reports: &mut Reports| reports.insert(self.id, report.clone()) != Some(report);
         self.reports.send_if_modified(update);
         observed
+    }
+
+    /// Raises the sequence number if it is due.
+    async fn advance_sequence(&mut self, facts: &Facts) -> Result<()> {
+        let Some(mut stored) = self.stored.clone() else {
+            return Ok(());
+        };
+
+        let device = facts.status.map(|status| status.device);
+        let written = facts.status.map_or(0, |status| status.written);
+        if self.writes.is_due(stored.spec.phase, device, written, self.started.elapsed()) {
+            stored.record.sequence = stored.record.sequence.saturating_add(1);
+        }
+        self.store(stored).await
     }
 
     /// Records the result of an online verification once it ends. If the copies are no longer in
@@ -365,6 +419,8 @@ impl Follower {
             note_effect(&mut stored.record, &job, is_current);
             result = self.store(stored).await;
         }
+        self.term.is_invalidated |=
+            is_current && result.is_ok() && job.step == Step::Work(Work::Invalidate);
 
         let delay_max = match job.step {
             Step::Work(Work::Precopy(_) | Work::Import(_) | Work::Export(_) | Work::Allocate) => {
@@ -399,13 +455,12 @@ fn note_effect(record: &mut lifecycle::Record, job: &Job, is_current: bool) {
     match work {
         Work::Allocate if job.has_copy => record.size = job.spec.size,
         Work::Allocate => {
-            *record = lifecycle::Record {
-                size: job.spec.size,
-                created_term: job.spec.term,
-                ..lifecycle::Record::default()
-            };
+            record.forget_copy();
+            record.size = job.spec.size;
+            record.created_term = job.spec.term;
         }
-        Work::Destroy => *record = lifecycle::Record::default(),
+        Work::Destroy => record.forget_copy(),
+        Work::Invalidate => record.is_restored = false,
         Work::Format | Work::GrowFileSystem => record.file_system_size = job.device_size,
         Work::Import(name) | Work::Export(name) | Work::Delete(name) if is_current => {
             record.finished.insert(name.clone());

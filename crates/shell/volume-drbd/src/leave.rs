@@ -97,7 +97,14 @@ pub(crate) async fn release(
     id: ReplicationGroupId,
     spec: GroupSpec,
 ) -> Result<()> {
-    let order = Order { id, spec, secret: SecretBytes::default(), is_obsolete: false };
+    let order = Order {
+        id,
+        spec,
+        secret: SecretBytes::default(),
+        is_obsolete: false,
+        known_sequence: 0,
+        must_invalidate: false,
+    };
     host.revoke_permits().await?;
 
     let mut failures = 0;

@@ -7,13 +7,13 @@ use std::time::Duration;
 use dataplane::LazyPlane;
 use executor::{BoxFuture, Executor};
 use tokio::time::timeout;
-use types::replication::{GroupSpec, Order};
+use types::replication::{GroupPhase, GroupSpec, Order};
 use types::{ClusterId, NodeId};
 use volume_replica::Programs;
 use volume_replication_lifecycle::{Control, Work};
 
 use crate::backing::Backing;
-use crate::device::{Drbd, Permit};
+use crate::device::{Drbd, Permit, Trust};
 use crate::file_system::FileSystem;
 use crate::files::{self, Context, Result, blocking};
 use crate::host::{Facts, Host, Job, Step};
@@ -62,7 +62,7 @@ impl Machine {
             Control::Attach => {
                 drbd.create(programs).await?;
                 let [data, meta] = backing.attach(programs).await?;
-                drbd.attach(programs, [&data, &meta]).await
+                drbd.attach(programs, [&data, &meta], self.trust(spec)).await
             }
             Control::Connect { discards_changes } => {
                 let ends = self.ends(spec)?;
@@ -86,6 +86,17 @@ impl Machine {
                 drbd.down(programs).await?;
                 backing.detach(programs).await
             }
+        }
+    }
+
+    /// See [`Control::Attach`].
+    fn trust(&self, spec: &GroupSpec) -> Trust {
+        if spec.phase == GroupPhase::Creating {
+            Trust::Full
+        } else if self.link.as_ref().is_some_and(|(node, _)| *node == spec.primary) {
+            Trust::CrashedPrimary
+        } else {
+            Trust::NoBitmap
         }
     }
 
@@ -116,6 +127,7 @@ impl Machine {
                 backing.create(programs, job.spec.size).await
             }
             Work::Destroy => backing.destroy(programs).await,
+            Work::Invalidate => backing.invalidate(programs).await,
             Work::Format => volumes.file_system.format(programs).await,
             Work::Mount => {
                 self.imports.forget();

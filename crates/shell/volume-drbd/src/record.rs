@@ -43,6 +43,10 @@ struct Version1 {
     file_system_size: u64,
     #[prost(string, repeated, tag = "6")]
     finished: Vec<String>,
+    #[prost(uint64, tag = "7")]
+    sequence: u64,
+    #[prost(bool, tag = "8")]
+    restored: bool,
 }
 
 impl Stored {
@@ -86,6 +90,8 @@ impl Stored {
             created_term: self.record.created_term,
             file_system_size: self.record.file_system_size,
             finished: self.record.finished.iter().cloned().collect(),
+            sequence: self.record.sequence,
+            restored: self.record.is_restored,
         };
         let mut bytes = [HEADER, &message.encode_length_delimited_to_vec()].concat();
         bytes.resize(bytes.len().next_multiple_of(PADDED_BYTES), 0);
@@ -99,13 +105,20 @@ impl Stored {
             return Err(format!("it belongs to cluster {:?}", message.cluster_id));
         }
 
+        let spec = wire::replication::read_spec(message.spec).map_err(|error| error.to_string())?;
+
+        // Stored by 0.7.0 and earlier releases without a number. It would be at least the term.
+        let sequence = message.sequence.max(spec.term);
+
         Ok(Self {
-            spec: wire::replication::read_spec(message.spec).map_err(|error| error.to_string())?,
+            spec,
             record: Record {
                 size: message.size,
                 created_term: message.created_term,
                 file_system_size: message.file_system_size,
                 finished: message.finished.into_iter().collect(),
+                sequence,
+                is_restored: message.restored,
             },
         })
     }
@@ -126,6 +139,8 @@ mod tests {
             created_term: 4,
             file_system_size: 5,
             finished: ["db".to_owned()].into(),
+            sequence: term,
+            is_restored: false,
         };
         let spec = testing::spec(term, GroupPhase::Paired, MemberStage::Active);
         Stored { spec, record }
@@ -140,6 +155,11 @@ mod tests {
             stored(term).save(&dir, ClusterId::MIN).unwrap();
             assert_eq!(Stored::load(&dir, ClusterId::MIN), Ok(Some(stored(term))));
         }
+        let mut restored = stored(3);
+        (restored.record.sequence, restored.record.is_restored) = (9, true);
+        restored.save(&dir, ClusterId::MIN).unwrap();
+        assert_eq!(Stored::load(&dir, ClusterId::MIN), Ok(Some(restored)));
+
         let foreign = Stored::load(&dir, ClusterId::MAX).unwrap_err();
         assert!(foreign.contains("belongs to cluster"), "{foreign}");
         fs::write(dir.join(FILE), "swarmd-mirror 2\n").unwrap();

@@ -1,11 +1,9 @@
 //! Receives the orders and sends the reports, over the connection of the agent's session.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
 use backoff::Backoff;
-use rpc::compat;
 use rpc::v1::mirrors_client::MirrorsClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -43,8 +41,7 @@ impl Session {
                 if let Some(client) = channel.map(MirrorsClient::new) {
                     tokio::join!(self.watch(client.clone()), self.send_reports(client));
                 }
-                // The leader runs an older version. A leader change starts a new session.
-                pending::<Infallible>().await
+                pending::<!>().await
             };
             tokio::select! {
                 Ok(()) = channels.changed() => self.drop_orders(),
@@ -62,12 +59,8 @@ impl Session {
         loop {
             let ended = Box::pin(self.read_orders(&mut client, &mut backoff)).await;
             self.drop_orders();
-            match ended {
-                Err(status) if compat::is_unknown_call(&status) => return,
-                Err(status) => {
-                    tracing::debug!(error = status.message(), "cannot watch replication groups")
-                }
-                Ok(()) => {}
+            if let Err(status) = ended {
+                tracing::debug!(error = status.message(), "cannot watch replication groups");
             }
             sleep(backoff.next_delay()).await;
         }
@@ -109,7 +102,6 @@ impl Session {
                 let sent = timeout(REPORT_TIMEOUT, Box::pin(request)).await;
                 match sent.unwrap_or_else(|_| Err(Status::unavailable("it did not answer"))) {
                     Ok(_) => backoff.reset(),
-                    Err(status) if compat::is_unknown_call(&status) => return,
                     Err(status) => {
                         tracing::debug!(
                             error = status.message(),

@@ -37,6 +37,8 @@ pub(crate) fn order(spec: GroupSpec) -> Order {
         spec,
         secret: SecretBytes::new(&b"0f"[..]),
         is_obsolete: false,
+        known_sequence: 0,
+        must_invalidate: false,
     }
 }
 

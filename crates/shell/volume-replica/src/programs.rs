@@ -47,9 +47,8 @@ fn search_path() -> OsString {
 
 /// Returns the path of a program, if it is installed.
 pub fn find_program(name: &str) -> Option<PathBuf> {
-    let path = search_path();
-    let mut candidates = std::env::split_paths(&path).map(|dir| dir.join(name));
-    candidates.find(|candidate| candidate.is_file())
+    let mut found = which::which_in_global(name, Some(search_path())).ok()?;
+    found.find(|program| program.is_absolute())
 }
 
 impl Programs {

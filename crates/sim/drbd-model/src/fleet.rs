@@ -3,6 +3,7 @@
 mod faults;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use types::id::ReplicationGroupId;
 use types::replication::{NodeReport, Order};
@@ -40,6 +41,8 @@ impl Fleet {
                 ledger: Ledger::default(),
                 marks: Vec::new(),
                 numbers: 0,
+                is_quiet: false,
+                now: Duration::ZERO,
                 write_bytes: 0,
                 log: None,
             },
@@ -50,6 +53,11 @@ impl Fleet {
     /// then takes this much space, and DRBD can hang in a growth. Call it before the first order.
     pub fn measure_space(&mut self, write_bytes: u64) {
         self.shared.write_bytes = write_bytes;
+    }
+
+    /// Lets the tasks begin no more writes to replicated volumes, so that the reports stop changing.
+    pub fn end_writes(&mut self) {
+        self.shared.is_quiet = true;
     }
 
     /// Whether a command of DRBD hangs on a node, which only a reboot ends.
@@ -151,6 +159,8 @@ impl Fleet {
     /// # Errors
     /// If an acknowledged write is lost, or two nodes acknowledge writes.
     pub fn tick(&mut self) -> Result<(), Violation> {
+        self.shared.now += crate::TICK;
+
         let mut copies = Vec::new();
         for machine in self.machines.values_mut().filter(|m| m.is_on) {
             machine.engine.write_locally(machine.id, &mut self.shared);

@@ -18,6 +18,7 @@ use std::time::Duration;
 pub use self::dice::Dice;
 pub use self::fleet::Fleet;
 pub use self::ledger::Violation;
+pub use self::machine::Snapshot;
 
 /// The simulated time between two calls of [`Fleet::tick`].
 pub const TICK: Duration = Duration::from_millis(200);
@@ -35,4 +36,10 @@ pub enum Bug {
     ConnectStale,
     /// A primary that has lost its disk and its peer does not freeze.
     ThawWithoutData,
+    /// A copy is attached with the bitmap that its disk has.
+    TrustBitmap,
+    /// A node does not compare its sequence number with the cluster's.
+    IgnoreSequence,
+    /// A primary that has rebooted keeps its copy, although the standby's is current.
+    KeepRebootedPrimary,
 }

@@ -10,7 +10,6 @@ pub(crate) mod world;
 
 use cluster_state::{Draft, State, Step};
 use types::claim::is_volume_name;
-use types::level::REPLICATED_VOLUMES;
 use types::replication::{
     DiskState, GROUPS_MAX, GroupPhase, MemberStage, NodeReport, ReplicationGroup, ReplicationState,
     VOLUMES_MAX,
@@ -91,12 +90,13 @@ fn describe_copy(
     node: NodeId,
     is_syncing: bool,
 ) -> pb::MirrorCopy {
-    let device = state.replicated_copy(group.id, node).and_then(|copy| copy.device);
+    let copy = state.replicated_copy(group.id, node);
+    let device = copy.and_then(|copy| copy.device);
     let mut disk = device.map_or(DiskState::Unknown, |device| device.disk);
 
     // A standby that was cut off still calls its copy current.
     let is_cut_off = node != group.spec.primary && group.spec.phase.is_degraded() && !is_syncing;
-    if is_cut_off && disk == DiskState::UpToDate {
+    if (is_cut_off && disk == DiskState::UpToDate) || copy.is_some_and(|copy| copy.is_restored) {
         disk = DiskState::Outdated;
     }
 
@@ -166,8 +166,6 @@ pub fn orders(state: &State, node: NodeId) -> pb::MirrorOrders {
 /// Stores the report of a node, unless it is unchanged.
 pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportMirrorsRequest) -> Result<()> {
     let state = draft.state();
-    crud::require_level(state, REPLICATED_VOLUMES, "a report of replicated volumes")?;
-
     let decoded = wire::replication::read_report(request.report.unwrap_or_default())
         .map_err(|error| ControlError::Argument(error.to_string()))?;
     let report = sanitize_report(decoded)?;

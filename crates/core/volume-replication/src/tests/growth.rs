@@ -1,7 +1,5 @@
 //! The size of groups whose volumes state none.
 
-use types::level::GROWING_VOLUMES;
-
 use super::*;
 use crate::{creation_obstacle, growth_obstacle, quota};
 
@@ -203,27 +201,6 @@ fn a_volume_without_a_size_does_not_join_a_group_on_nodes_of_0_6_0() {
     assert_eq!(group(&world).spec.volumes.len(), 1);
     let refusal = creation_obstacle(&world.state, "wal").unwrap();
     assert_has(&refusal.cause, "node n1 has a copy, but it needs swarmd 0.7.0");
-}
-
-#[test]
-fn measurements_are_not_stored_below_their_level() {
-    let mut world = World::at_level(GROWING_VOLUMES - 1, 3);
-    for node in 1..=3 {
-        world.edit_inventory(node, |_| {});
-        set_room(&mut world, node, 100 * GIB);
-    }
-    let (mut world, _) = pair(world, "1G");
-
-    report_copy(&mut world, 1, |copy| {
-        copy.usage.needed = GIB;
-        for member in copy.spec.volumes.values_mut() {
-            (member.grows, member.stage) = (true, MemberStage::Precopying);
-        }
-    });
-
-    let report = world.state.replication_report(node_id(1)).unwrap();
-    assert_eq!(report.room_bytes, None);
-    assert_eq!(report.copies[&group(&world).id].usage, Usage::default());
 }
 
 #[test]

@@ -9,6 +9,8 @@ use crate::files::Result;
 pub(crate) struct Status {
     pub(crate) device: Device,
     pub(crate) out_of_sync_bytes: u64,
+    /// The kibibytes that were written to the local copy. The counter wraps around.
+    pub(crate) written: u64,
     /// The number of requests that the peer has yet to answer.
     pub(crate) pending: i64,
 }
@@ -24,6 +26,7 @@ pub(crate) const UNCONFIGURED: Status = Status {
         percent: 0,
     },
     out_of_sync_bytes: 0,
+    written: 0,
     pending: 0,
 };
 
@@ -76,6 +79,7 @@ fn parse_device(line: &str, details: &str) -> Option<Status> {
     Some(Status {
         device,
         out_of_sync_bytes: kibibytes.saturating_mul(1024),
+        written: field(details, "dw:")?.parse().ok()?,
         pending: field(details, "pe:")?.parse().ok()?,
     })
 }
@@ -156,7 +160,7 @@ srcversion: 96ED19D4C144624490A9AB1
         };
         assert_eq!(status(1000).device, frozen);
         assert_eq!(status(1000).out_of_sync_bytes, 12 << 10);
-        assert_eq!(status(1000).pending, 1);
+        assert_eq!((status(1000).pending, status(1000).written), (1, 4));
         assert_eq!(status(1001), UNCONFIGURED);
         let progress = |minor| (status(minor).device.link, status(minor).device.percent);
         assert_eq!(progress(1002), (LinkState::Resyncing, 35));

@@ -101,6 +101,18 @@ impl Host for Fake {
     }
 
     fn store<'a>(&'a self, stored: &'a Stored) -> BoxFuture<'a, Result<()>> {
+        // A higher sequence number alone is stored without an entry in the log.
+        let mut state = self.state();
+        if let Some(old) = &mut state.stored {
+            let mut raised = old.clone();
+            raised.record.sequence += 1;
+            if raised == *stored {
+                *old = raised;
+                return ready(Ok(()));
+            }
+        }
+        drop(state);
+
         let action = format!("store {}", stored.spec.term);
         ready(self.act(action, |state| state.stored = Some(stored.clone())))
     }
@@ -167,7 +179,8 @@ impl Rig {
     fn restart(&mut self) {
         let (host, stored) = (self.host.clone(), self.host.state().stored.clone());
         self.orders.send_replace(Orders::new());
-        let follower = Follower::new((ID, NODE), host, stored, self.reports.clone());
+        let follower =
+            Follower::new((ID, NODE), host, stored, self.reports.clone(), Instant::now());
         let task = tokio::spawn(follower.run(self.orders.subscribe()));
         self.task = Some(AbortOnDropHandle::new(task));
     }
@@ -343,4 +356,36 @@ async fn a_node_that_leaves_steps_down_before_it_disconnects_and_keeps_its_files
     let expected = "revoke KillUsers Unmount Demote Disconnect Down Unguard(\"db\")";
     assert_eq!(rig.settle().await.join(" "), expected);
     assert!(rig.host.state().facts.has_files);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_sequence_number_is_stored_and_rises_only_after_writes() {
+    let rig = Rig::serving().await;
+    let before = rig.report().sequence;
+    rig.settle().await;
+    assert_eq!(rig.report().sequence, before);
+
+    rig.change_device(|status| status.written += 4);
+    rig.settle().await;
+
+    assert_eq!(rig.report().sequence, before + 1);
+    assert_eq!(rig.host.state().stored.as_ref().unwrap().record.sequence, before + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_primary_on_an_older_disk_steps_down_and_stays_detached_until_it_is_invalidated() {
+    let mut rig = Rig::serving().await;
+    let known_sequence = rig.report().sequence + 1;
+
+    let log = rig.send(Order { known_sequence, ..order(paired(2)) }).await;
+    assert_eq!(log.join(" "), "store 2 Disconnect KillUsers Unfreeze Unmount Demote Down");
+    assert!(rig.report().is_restored);
+
+    // The record remembers that, even if the cluster has forgotten the number.
+    rig.restart();
+    assert_eq!(rig.send(in_phase(3, GroupPhase::Fencing)).await, ["revoke", "store 3"]);
+
+    let log = rig.send(Order { must_invalidate: true, ..in_phase(3, GroupPhase::Fencing) }).await;
+    assert_eq!(log, ["Invalidate", "store 3", "Attach"]);
+    assert!(!rig.report().is_restored);
 }

@@ -32,7 +32,7 @@ pub(crate) struct Block {
 pub(crate) type Blocks = BTreeSet<Block>;
 
 /// The files of a copy, which survive a power cut.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Store {
     /// The size of the data file, or 0 if there is none.
     pub(crate) size: u64,
@@ -49,6 +49,20 @@ pub(crate) struct Store {
     last_disk: Disk,
     was_primary: bool,
     is_peer_outdated: bool,
+}
+
+impl Store {
+    /// `drbdmeta create-md`: replaces the metadata, and keeps the data.
+    pub(crate) fn create_metadata(&mut self) {
+        let content = std::mem::take(&mut self.content);
+        *self = Self { size: self.size, content, ..Self::default() };
+    }
+
+    /// `drbdmeta set-gi`: sets the flags for a full resync, and possibly for a crashed primary.
+    pub(crate) fn distrust(&mut self, is_crashed_primary: bool) {
+        self.needs_full_sync = true;
+        self.was_primary |= is_crashed_primary;
+    }
 }
 
 /// The files that the handlers look for.
@@ -86,6 +100,8 @@ struct Kernel {
     /// Whether the target of a resync has written its last block.
     has_last_block: bool,
     requests: VecDeque<Request>,
+    /// How often the local copy was written to.
+    written: u64,
 }
 
 /// A device, its files and its permits.
@@ -133,6 +149,10 @@ impl Drbd {
 
     pub(crate) fn session(&self) -> Option<u64> {
         self.kernel.session
+    }
+
+    pub(crate) fn written(&self) -> u64 {
+        self.kernel.written
     }
 
     pub(crate) fn out_of_sync(&self) -> usize {

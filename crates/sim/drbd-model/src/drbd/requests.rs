@@ -66,6 +66,7 @@ impl Drbd {
         if self.is_broken || !self.kernel.state.has_disk() {
             return false;
         }
+        self.kernel.written += 1;
         for (block, is_written) in changes {
             if *is_written {
                 self.store.content.insert(*block)

@@ -4,6 +4,7 @@ use types::NodeId;
 use types::id::ReplicationGroupId;
 
 use super::Fleet;
+use crate::Snapshot;
 use crate::drbd::{Block, Drbd};
 
 impl Fleet {
@@ -18,6 +19,20 @@ impl Fleet {
     pub fn cut_power(&mut self, node: NodeId) {
         if let Some(machine) = self.machines.get_mut(&node) {
             machine.cut_power(&mut self.shared);
+        }
+    }
+
+    /// Takes a snapshot of the disk on which a node keeps its copies.
+    pub fn snapshot(&self, node: NodeId) -> Option<Snapshot> {
+        self.machines.get(&node).map(super::Machine::snapshot)
+    }
+
+    /// Turns the machine of a snapshot off, and puts its disk back to that.
+    pub fn restore(&mut self, snapshot: &Snapshot) {
+        if let Some(machine) = self.machines.get_mut(&snapshot.node) {
+            machine.cut_power(&mut self.shared);
+            machine.restore(snapshot);
+            self.shared.marks.push("a disk is restored from a snapshot");
         }
     }
 

@@ -1,11 +1,12 @@
 //! Runs the steps that change the state of DRBD.
 
+use types::replication::GroupPhase;
 use volume_replication_lifecycle::Control;
 
 use super::replica::RETRY_TICKS;
 use super::{Engine, Peer, Replica, Shared};
 use crate::Bug;
-use crate::drbd::{Result, State};
+use crate::drbd::{Disk, Result, State};
 
 impl Replica {
     pub(super) fn run_control(
@@ -28,6 +29,10 @@ impl Replica {
             return;
         }
 
+        if step == Control::Attach && shared.bug != Some(Bug::TrustBitmap) {
+            self.distrust_metadata();
+        }
+
         let result = self.control(step, engine, peer);
         shared.note(self.node, || format!("{step:?}: {result:?}"));
         match result {
@@ -39,6 +44,17 @@ impl Replica {
         }
         if step == Control::Unfreeze {
             shared.marks.push("a frozen primary steps down");
+        }
+    }
+
+    fn distrust_metadata(&mut self) {
+        let is_attached = self.drbd.state().is_some_and(|state| state.disk != Disk::Diskless);
+        if let Some(spec) = &self.spec
+            && spec.phase != GroupPhase::Creating
+            && !is_attached
+            && !self.drbd.is_broken
+        {
+            self.drbd.store.distrust(spec.primary == self.node);
         }
     }
 

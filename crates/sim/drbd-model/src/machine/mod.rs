@@ -3,10 +3,12 @@
 mod control;
 mod engine;
 mod replica;
+mod snapshot;
 mod space;
 mod work;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use types::id::ReplicationGroupId;
 use types::replication::{NodeReport, Order};
@@ -14,6 +16,7 @@ use types::{Entropy, NodeId};
 
 pub(crate) use self::engine::{Engine, directory};
 pub(crate) use self::replica::Replica;
+pub use self::snapshot::Snapshot;
 use crate::drbd::Blocks;
 use crate::ledger::Ledger;
 use crate::{Bug, Dice};
@@ -29,7 +32,11 @@ pub(crate) struct Shared {
     pub(crate) ledger: Ledger,
     pub(crate) marks: Vec<&'static str>,
     pub(crate) numbers: u64,
-    /// The space that each write takes, or 0 if the machines measure none, like those of 0.6.0.
+    /// Whether the tasks have nothing more to write to replicated volumes.
+    pub(crate) is_quiet: bool,
+    /// The time since the fleet was created.
+    pub(crate) now: Duration,
+    /// The space that each write takes, or 0 if the machines measure none.
     pub(crate) write_bytes: u64,
     /// The steps that the machines have run, if they are to be shown.
     pub(crate) log: Option<Vec<(NodeId, String)>>,

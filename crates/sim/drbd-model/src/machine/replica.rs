@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::id::ReplicationGroupId;
 use types::replication::{CopyReport, DiskState, GroupPhase, GroupSpec, LinkState, Order};
 use types::{Entropy, NodeId};
-use volume_replication_lifecycle::{Admission, Control, Observed, Record, TermProgress};
+use volume_replication_lifecycle::{
+    Admission, Control, Observed, Record, TermProgress, WriteWatch,
+};
 
 use super::engine::{Target, WRITE_PERIOD};
 use super::work::Job;
@@ -37,6 +39,7 @@ pub(super) struct Daemon {
     pub(super) work_pause: u64,
     /// Whether it has stored a spec in this tick, so that a kill can precede the resync permit.
     has_just_stored: bool,
+    writes: WriteWatch,
     pub(super) precopied: BTreeSet<String>,
     pub(super) used_bytes: u64,
     pub(super) needed_bytes: u64,
@@ -131,6 +134,7 @@ impl Replica {
             if writer.target == Target::ReplicationGroup(self.id)
                 && writer.pending.len() < PENDING_MAX
                 && !self.is_shut_down
+                && !shared.is_quiet
                 && shared.dice.one_in(WRITE_PERIOD)
             {
                 let (directory, number) = (directory(&writer.volume), shared.number());
@@ -198,6 +202,11 @@ impl Replica {
         {
             device.disk = DiskState::UpToDate;
         }
+        if bug == Some(Bug::KeepRebootedPrimary) {
+            // The leader then takes the node for one that cannot invalidate its copy.
+            seen.record.sequence = 0;
+        }
+
         let error = self.daemon.error.clone();
         Some(volume_replication_lifecycle::report(spec, &seen, error))
     }
@@ -214,7 +223,7 @@ impl Replica {
         let usage = self.usage();
         self.measure();
         if self.is_hung || self.daemon.idle_at == Some(shown) {
-            return self.is_hung || usage != self.usage();
+            return self.is_hung || self.advance_sequence(shared) || usage != self.usage();
         }
 
         let daemon = &mut self.daemon;
@@ -230,7 +239,8 @@ impl Replica {
             return true;
         }
         self.advance_job(engine, peer, shared);
-        self.admit(order);
+        self.admit(order, shared.bug);
+        self.advance_sequence(shared);
         self.note_comparison();
         if !self.choose_steps(engine, peer, shared) {
             self.daemon.idle_at = Some((self.drbd.state(), self.drbd.size(), self.drbd.permits));
@@ -238,26 +248,43 @@ impl Replica {
         true
     }
 
-    fn admit(&mut self, order: Option<&Order>) {
-        if self.daemon.order.as_ref() == order {
+    /// Raises the sequence number if it is due. Returns whether it was.
+    fn advance_sequence(&mut self, shared: &Shared) -> bool {
+        let Some(order) = &self.daemon.order else {
+            return false;
+        };
+
+        let device = self.drbd.state().map(State::device);
+        let written = self.drbd.written();
+        let is_due = self.daemon.writes.is_due(order.spec.phase, device, written, shared.now);
+        self.record.sequence += u64::from(is_due);
+        is_due
+    }
+
+    fn admit(&mut self, order: Option<&Order>, bug: Option<Bug>) {
+        let mut order = order.cloned();
+        if let (Some(order), Some(Bug::IgnoreSequence)) = (&mut order, bug) {
+            order.known_sequence = 0;
+        }
+        if self.daemon.order == order {
             return;
         }
         self.daemon.order = None;
         let Some(order) = order else {
             return;
         };
-        match volume_replication_lifecycle::admit(self.spec.as_ref(), order, self.node) {
+        match volume_replication_lifecycle::admit(self.spec.as_ref(), &order, self.node) {
             Admission::Ignore => return,
             Admission::Known => {}
             Admission::Store { grants_resync } => {
                 self.drbd.permits = Permits { write: false, resync: grants_resync };
                 (self.daemon.term, self.daemon.has_just_stored) = (TermProgress::default(), true);
-                if let Some(old) = self.spec.replace(order.spec.clone()) {
-                    self.record.advance(&old, &order.spec);
-                }
             }
         }
-        self.daemon.order = Some(order.clone());
+
+        let stored = self.spec.replace(order.spec.clone());
+        self.record.follow(stored.as_ref(), &order, self.node);
+        self.daemon.order = Some(order);
     }
 
     fn note_comparison(&mut self) {

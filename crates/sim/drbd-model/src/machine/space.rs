@@ -1,4 +1,4 @@
-//! The space that data takes, on machines that measure it. Those of 0.6.0 do not.
+//! The space that data takes, on machines that measure it.
 
 use types::replication::{MemberStage, Usage};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use volume_replication_lifecycle::{Record, Work};
+use volume_replication_lifecycle::Work;
 
 use super::engine::LocalVolume;
 use super::replica::RETRY_TICKS;
@@ -105,7 +105,12 @@ impl Replica {
     pub(super) fn interrupt(&mut self, job: Job, engine: &mut Engine) {
         let is_local = matches!(
             job.work,
-            Work::Allocate | Work::Destroy | Work::Guard(_) | Work::Unguard(_) | Work::Install(_)
+            Work::Allocate
+                | Work::Destroy
+                | Work::Invalidate
+                | Work::Guard(_)
+                | Work::Unguard(_)
+                | Work::Install(_)
         );
         if is_local {
             // The step is repeated either way.
@@ -155,7 +160,10 @@ impl Replica {
 
     fn take_effect(&mut self, job: &Job, engine: &mut Engine) -> Result {
         match &job.work {
-            Work::Allocate if self.drbd.is_broken => return Err("input/output error"),
+            Work::Allocate | Work::Invalidate if self.drbd.is_broken => {
+                return Err("input/output error");
+            }
+            Work::Invalidate => self.drbd.store.create_metadata(),
             Work::Allocate => {
                 if self.record.size == 0 {
                     self.drbd.store = Store::default();
@@ -217,11 +225,16 @@ impl Replica {
         match job.work {
             Work::Allocate => {
                 if self.record.size == 0 {
+                    self.record.forget_copy();
                     self.record.created_term = job.term;
                 }
                 self.record.size = self.drbd.store.size;
             }
-            Work::Destroy => self.record = Record::default(),
+            Work::Destroy => self.record.forget_copy(),
+            Work::Invalidate => {
+                self.record.is_restored = false;
+                self.daemon.term.is_invalidated |= term == Some(job.term);
+            }
             Work::Format | Work::GrowFileSystem => self.record.file_system_size = self.drbd.size(),
             Work::Import(name) | Work::Export(name) | Work::Delete(name)
                 if term == Some(job.term) =>

@@ -7,16 +7,16 @@ use types::{Availability, TaskId};
 use crate::operator::VOLUMES;
 use crate::world::{TICKS_PER_SEC, World};
 
-type Verdict = Result<(), Violation>;
+pub(crate) type Verdict = Result<(), Violation>;
 
 /// Some cases depend on the timing within a tick, so each has a few attempts.
 const SEEDS: u64 = 4;
 
 /// A cluster whose task writes to a paired replication group, and the indexes of its two nodes.
-struct Pair {
-    world: World,
-    primary: usize,
-    standby: usize,
+pub(crate) struct Pair {
+    pub(crate) world: World,
+    pub(crate) primary: usize,
+    pub(crate) standby: usize,
 }
 
 /// Creates a cluster whose service asks for replicated volumes.
@@ -28,7 +28,7 @@ fn replicating(seed: u64, bug: Option<Bug>) -> World {
 }
 
 impl Pair {
-    fn new(seed: u64, bug: Option<Bug>) -> Self {
+    pub(crate) fn new(seed: u64, bug: Option<Bug>) -> Self {
         Self::of(replicating(seed, bug))
     }
 
@@ -40,7 +40,7 @@ impl Pair {
         Self { primary: index(Some(spec.primary)), standby: index(spec.standby), world }
     }
 
-    fn pass(&mut self, secs: u64) -> Verdict {
+    pub(crate) fn pass(&mut self, secs: u64) -> Verdict {
         self.world.wait(secs * TICKS_PER_SEC, |_| false).map(drop)
     }
 
@@ -63,7 +63,7 @@ impl Pair {
     }
 
     /// Ends all faults, and checks that both copies get all acknowledged writes.
-    fn heal(&mut self) -> Verdict {
+    pub(crate) fn heal(&mut self) -> Verdict {
         self.world.fleet.repair();
         for host in &mut self.world.hosts {
             (host.down_until, host.cut_until) = (0, 0);
@@ -74,7 +74,8 @@ impl Pair {
     }
 }
 
-fn check(bug: Bug, case: fn(&mut Pair) -> Verdict) {
+/// Checks that a case loses a write with a bug, and none without it.
+pub(crate) fn check(bug: Bug, case: fn(&mut Pair) -> Verdict) {
     let run = |seed, bug| {
         let mut pair = Pair::new(seed, bug);
         case(&mut pair).and_then(|()| pair.heal())

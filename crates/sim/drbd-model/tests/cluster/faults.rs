@@ -4,14 +4,18 @@
 use std::time::Duration;
 
 use cluster_state::{Action, State};
-use drbd_model::{Dice, Violation};
+use drbd_model::{Dice, Snapshot, Violation};
 use types::replication::{Replication, SIZE_MIN};
 use types::{Availability, Cluster, Entropy, NodeId};
 
+use crate::hosts::Host;
 use crate::operator::VOLUMES;
 use crate::world::{Stages, TICKS_PER_SEC, World};
 
 const FAULT_TICKS: u64 = 240 * TICKS_PER_SEC;
+
+/// The time in which an older disk is overwritten once its machine is back.
+const CALM_TICKS: u64 = 40 * TICKS_PER_SEC;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
@@ -35,10 +39,11 @@ enum Fault {
     Grow,
     Convert,
     ConvertOne,
+    OlderDisk,
 }
 
 /// Each fault, and how often it occurs in a run that has it.
-const WEIGHTS: [(Fault, usize); 20] = [
+const WEIGHTS: [(Fault, usize); 21] = [
     (Fault::PowerCut, 5),
     (Fault::Blackout, 1),
     (Fault::KillDaemon, 3),
@@ -59,6 +64,7 @@ const WEIGHTS: [(Fault, usize); 20] = [
     (Fault::Grow, 1),
     (Fault::Convert, 2),
     (Fault::ConvertOne, 1),
+    (Fault::OlderDisk, 3),
 ];
 
 /// The end of a fault.
@@ -76,8 +82,11 @@ pub(crate) struct Faults {
     period: u64,
     patience: u64,
     provoked_at: Option<u64>,
+    /// The tick until which no fault begins.
+    calm_until: u64,
     repairs: Vec<(u64, Repair)>,
     backups: Vec<State>,
+    snapshots: Vec<(usize, Snapshot)>,
 }
 
 impl Faults {
@@ -89,8 +98,10 @@ impl Faults {
             period: 30 + dice.below(120),
             patience: 3 + dice.below(12),
             provoked_at: None,
+            calm_until: 0,
             repairs: Vec::new(),
             backups: Vec::new(),
+            snapshots: Vec::new(),
         }
     }
 }
@@ -108,8 +119,14 @@ impl World {
             if self.dice.one_in(30) {
                 self.faults.backups.push(self.state().clone());
             }
+            if self.dice.one_in(10) && self.faults.kinds.contains(&Fault::OlderDisk) {
+                let at = self.victim();
+                let snapshot = self.fleet.snapshot(self.hosts[at].id);
+                self.faults.snapshots.extend(snapshot.map(|snapshot| (at, snapshot)));
+            }
             let is_provoked = self.faults.provoked_at.take_if(|at| *at <= tick).is_some();
             if (is_provoked || self.dice.one_in(self.faults.period))
+                && tick >= self.faults.calm_until
                 && let Some(fault) = self.dice.pick(&self.faults.kinds)
             {
                 self.inject(fault);
@@ -189,6 +206,7 @@ impl World {
                 }
             }
             Fault::Corrupt => self.fleet.corrupt(node),
+            Fault::OlderDisk => self.restore_older_disk(at, until),
             Fault::NewLeader => self.replace_leader(until),
             Fault::Restore => self.restore_any_backup(),
             Fault::SkipTime => self.skip(Duration::from_secs(11 * 60)),
@@ -228,6 +246,34 @@ impl World {
     pub(crate) fn cut_power(&mut self, at: usize, until: u64) {
         self.fleet.cut_power(self.hosts[at].id);
         self.hosts[at].go_down(until, true);
+    }
+
+    /// Gives one machine of a healthy pair the disk of any of its snapshots. Further faults wait
+    /// until that is repaired, because a second one can leave the choice of a copy to an operator.
+    fn restore_older_disk(&mut self, at: usize, until: u64) {
+        let own = self.faults.snapshots.iter().filter(|(host, _)| *host == at);
+        let age_max = self.dice.pick(&[1, 4, u64::MAX]).unwrap_or(1);
+        let age = self.dice.below(age_max.min(own.clone().count() as u64).max(1));
+        let snapshot = own.rev().nth(age as usize).map(|(_, snapshot)| snapshot.clone());
+
+        if let Some(snapshot) = snapshot
+            && self.is_healthy()
+            && self.is_undisturbed()
+        {
+            self.cut_power(at, until);
+            self.fleet.restore(&snapshot);
+            self.faults.calm_until = until + CALM_TICKS;
+        }
+    }
+
+    /// Whether no fault lasts, and the cluster knows the state of every copy.
+    fn is_undisturbed(&self) -> bool {
+        let is_known = |host: &Host| {
+            let known = self.state().replication_report(host.id).map(|report| &report.copies);
+            host.down_until.max(host.cut_until).max(host.slow_until) < self.tick
+                && self.fleet.report(host.id).map(|report| report.copies).as_ref() == known
+        };
+        self.faults.repairs.is_empty() && self.has_leader() && self.hosts.iter().all(is_known)
     }
 
     /// Drops the packets that DRBD sends or receives on a node, or both.

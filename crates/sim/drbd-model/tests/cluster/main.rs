@@ -9,6 +9,7 @@ mod faults;
 mod growth;
 mod hosts;
 mod image_volumes;
+mod older_disks;
 mod operator;
 mod world;
 
@@ -19,7 +20,8 @@ use drbd_model::Violation;
 use crate::world::{Marks, World};
 
 /// What the soak must reach.
-const EXPECTED_MARKS: [&str; 14] = [
+const EXPECTED_MARKS: [&str; 15] = [
+    "a disk is restored from a snapshot",
     "a frozen primary reconnects",
     "a frozen primary steps down",
     "a resync ends on its target",

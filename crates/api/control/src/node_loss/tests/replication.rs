@@ -75,6 +75,8 @@ fn copy(spec: &GroupSpec, is_primary: bool) -> CopyReport {
         }),
         may_resync: false,
         is_refused: false,
+        sequence: 0,
+        is_restored: false,
         is_mounted: is_primary,
         finished: (spec.volumes.keys().filter(|_| is_primary).cloned()).collect(),
         differing_bytes: None,

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use cluster_state::State;
 use types::claim::{Copies, EXTERNAL_LABEL, PIN_LABEL, is_volume_name};
 use types::container::Mount;
-use types::level::{GROWING_VOLUMES, REPLICATED_VOLUMES};
 use types::replication::{
     GroupPhase, MANAGERS_MIN, Member, REPLICATED_LABEL, Replication, SIZE_MAX,
 };
@@ -14,14 +13,13 @@ use volume_claims::{Groups, VolumeUse};
 
 use super::super::check::{first_task, uses};
 use super::{Result, refuse, refused};
-use crate::crud;
 use crate::error::ControlError;
 use crate::volume::CheckMode;
 
 /// Checks a spec whose mounts are new or have changed.
 pub(in crate::volume) fn check(state: &State, task: &Task, mode: CheckMode) -> Result<()> {
     let spec = &task.service_spec;
-    volume_claims::named_volumes(spec).try_for_each(|mount| check_mount(state, spec, mount))?;
+    volume_claims::named_volumes(spec).try_for_each(|mount| check_mount(spec, mount))?;
 
     let volumes = uses(state, task);
     volumes.iter().try_for_each(|used| check_use(state, used))?;
@@ -77,7 +75,7 @@ fn stays_local(state: &State, used: &VolumeUse<'_>) -> bool {
     }
 }
 
-fn check_mount(state: &State, spec: &ServiceSpec, mount: &Mount) -> Result<()> {
+fn check_mount(spec: &ServiceSpec, mount: &Mount) -> Result<()> {
     let Some(text) = mount.volume_label(REPLICATED_LABEL) else {
         return Ok(());
     };
@@ -87,10 +85,6 @@ fn check_mount(state: &State, spec: &ServiceSpec, mount: &Mount) -> Result<()> {
         let label = REPLICATED_LABEL;
         ControlError::Argument(format!("label {label} of volume {name:?} is {text:?}: {why}"))
     })?;
-    crud::require_level(state, REPLICATED_VOLUMES, "a replicated volume")?;
-    if wanted == Replication::Auto {
-        crud::require_level(state, GROWING_VOLUMES, "a replicated volume without a size")?;
-    }
 
     if wanted != Replication::Off
         && let Some(why) = replication_obstacle(spec, mount)

@@ -162,6 +162,8 @@ impl World {
             }),
             may_resync: false,
             is_refused: false,
+            sequence: 0,
+            is_restored: false,
             is_mounted: is_primary && !self.is_mount_late,
             finished: finished.cloned().collect(),
             differing_bytes: None,
