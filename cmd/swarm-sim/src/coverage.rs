@@ -6,6 +6,7 @@ pub const MARKS: &[&str] = &[
     "a call passed on to the leader",
     "a certificate signed before a step of a rotation",
     "a demoted manager refused",
+    "a disk is restored from a snapshot",
     "a full disk takes no certificate or root",
     "a join token refused",
     "a locked cluster is restored",

@@ -128,6 +128,28 @@ fn each_trap_of_drbd_loses_a_write_without_its_defense() {
 }
 
 #[test]
+fn an_older_disk_loses_writes_only_if_its_bitmap_is_trusted() {
+    let text = scenario!(each_copy_returns_with_an_older_disk);
+    let marks = run(text, text);
+    assert_eq!(marks.get("a disk is restored from a snapshot"), Some(&3), "{marks:?}");
+
+    let options = Options { bug: Some(Bug::TrustBitmap), ..Options::default() };
+    let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
+    assert_eq!(failure.as_ref().map(|failure| failure.rule()), Some("M1"));
+}
+
+#[test]
+fn the_migration_ends_although_each_of_its_entries_has_another_leader() {
+    let text = scenario!(leaders_die_after_each_entry_of_the_migration);
+    let marks = run(text, text);
+
+    // There are six raises, and the label is escaped before them.
+    let deaths = marks.get("a leader dies after an entry of the migration");
+    assert!(deaths > Some(&6), "{marks:?}");
+    assert_eq!(marks.get("task assigned"), Some(&2), "{marks:?}");
+}
+
+#[test]
 #[ignore = "soak: repeats three scenarios to check what they reach"]
 fn the_scenarios_of_replicated_volumes_reach_what_they_describe() {
     for (text, expected) in [
@@ -436,6 +458,7 @@ scenarios! {
     containers_that_ignore_their_stop_are_waited_for,
     demoted_managers_needed_for_quorum_keep_leading,
     dns_records_follow_the_working_nodes,
+    each_copy_returns_with_an_older_disk,
     every_node_is_drained_in_the_middle_of_an_update,
     everything_is_drained_and_scaled_to_zero_and_comes_back,
     everything_is_rotated_while_machines_are_away,
@@ -443,6 +466,7 @@ scenarios! {
     jobs_on_lost_nodes_are_not_run_twice,
     jobs_run_as_often_as_asked_whoever_leads,
     leader_changes_leave_tasks_and_ports_alone,
+    leaders_die_after_each_entry_of_the_migration,
     leaders_die_while_they_order_certificates,
     machines_are_rebooted_in_turn,
     members_stop_in_turn,

@@ -619,7 +619,6 @@ fn own_engine(can_encrypt: bool) -> EngineDescription {
     engine.plugins.extend([
         Capability::OverlayNetworks,
         Capability::Routes,
-        Capability::ExtendedRoutes,
         Capability::LocalSnapshots,
     ]);
     engine.plugins.extend(can_encrypt.then_some(Capability::Encryption));

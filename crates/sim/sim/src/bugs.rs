@@ -219,6 +219,8 @@ bugs! {
     PromoteConsistent,
     /// A deposed primary is unfrozen before its containers are killed.
     UnfreezeFirst,
+    /// A copy on an older disk gets only the blocks that DRBD has marked.
+    TrustBitmap,
 }
 
 #[cfg(test)]

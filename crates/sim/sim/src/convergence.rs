@@ -119,6 +119,7 @@ impl World {
         let end = self.now + CONVERGED_WITHIN;
         self.run_until(self.now + AWAKE)?;
         loop {
+            self.end_replicated_writes();
             self.run_until(self.now + 5 * SEC)?;
             match self.at_rest() {
                 Ok(()) => break,
@@ -138,6 +139,7 @@ impl World {
         }
         self.check_idle()?;
         self.audit_replication()?;
+        self.check_migrated()?;
         history_is_bounded(self.oracle.state())?;
         self.writes()?;
         self.oracle.check_answers()?;
@@ -295,6 +297,7 @@ impl World {
 
     /// L3: a converged cluster is idle. The check repeats if a job task completes meanwhile.
     fn check_idle(&mut self) -> Verdict {
+        self.end_replicated_writes();
         self.run_until(self.now + 70 * SEC)?;
         for _ in 0..JOB_STEPS_MAX {
             let (version, passes) = (self.oracle.state().version(), self.passes);

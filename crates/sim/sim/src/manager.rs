@@ -9,6 +9,7 @@ pub(crate) mod host;
 pub(crate) mod ingress_certificates;
 pub(crate) mod leader;
 mod membership;
+mod migration;
 pub(crate) mod network;
 mod reboots;
 pub(crate) mod snapshot;

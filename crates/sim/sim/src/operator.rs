@@ -118,6 +118,7 @@ impl World {
             Act::Replicate | Act::SwitchPrimary | Act::VerifyReplication => {
                 self.operate_replication(at, step);
             }
+            Act::Migrate => self.store_old_forms(at),
             Act::AddZone => self.add_zone(at, step),
             Act::AddAddress => self.add_address(at, step),
             Act::Deploy | Act::RollBackRelease | Act::RollBackData => self.release(at, step),

@@ -160,6 +160,11 @@ impl Oracle {
                 seen: seen_of(commit),
                 replayed: None,
             });
+
+            // Earlier releases had other rules. U2 checks what the migration makes of their data.
+            if before.awaits_migration() {
+                return Ok(());
+            }
             return self.checker.check((&before, state), commit, now);
         }
         let Some(record) = self.record(version) else {

@@ -98,7 +98,7 @@ impl World {
             };
             let (node, state) = (self.agents[at].node, self.oracle.state().clone());
             let head = self.head(leader);
-            if !head.nodes().contains(node) || head.feature_level() < types::level::VOLUME_CLAIMS {
+            if !head.nodes().contains(node) {
                 continue;
             }
             let request = pb::ReportVolumesRequest {

@@ -8,7 +8,7 @@ mod faults;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::{Diff, State};
-use drbd_model::Fleet;
+use drbd_model::{Fleet, Snapshot};
 use invariants::{Verdict, Violation};
 use types::replication::{
     CopyReport, Device, DiskState, GroupPhase, MemberStage, NodeReport, ReplicationGroup,
@@ -46,6 +46,8 @@ pub(crate) struct ReplicatedVolumes {
     broken_until: BTreeMap<NodeId, u64>,
     /// The nodes whose disks have failed at some time, so that their copies can be behind.
     failed_disks: BTreeSet<NodeId>,
+    /// The last snapshot of each node's disk.
+    snapshots: BTreeMap<NodeId, Snapshot>,
     /// Whether writes may be missing, because the cluster has lost sight of all copies.
     is_abandoned: bool,
 }
@@ -67,6 +69,7 @@ impl ReplicatedVolumes {
             Bug::PromoteOutdated => Some(drbd_model::Bug::PromoteOutdated),
             Bug::PromoteConsistent => Some(drbd_model::Bug::PromoteConsistent),
             Bug::UnfreezeFirst => Some(drbd_model::Bug::UnfreezeFirst),
+            Bug::TrustBitmap => Some(drbd_model::Bug::TrustBitmap),
             _ => None,
         });
         Self {
@@ -77,6 +80,7 @@ impl ReplicatedVolumes {
             cut_until: 0,
             broken_until: BTreeMap::new(),
             failed_disks: BTreeSet::new(),
+            snapshots: BTreeMap::new(),
             is_abandoned: false,
         }
     }
@@ -183,9 +187,7 @@ impl World {
 
     fn report_replication(&mut self, manager: usize, node: NodeId, report: NodeReport) {
         let is_news = self.leading(manager).is_some_and(|leading| {
-            let head = leading.core.head();
-            head.feature_level() >= types::level::REPLICATED_VOLUMES
-                && volume_replication::report(head, node, report.clone()).is_some()
+            volume_replication::report(leading.core.head(), node, report.clone()).is_some()
         });
         if is_news {
             self.note(("drbd", 0), report.copies.len() as u64, || show_report(node, &report));
@@ -282,6 +284,14 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Ends the writes to a volume that has settled. They raise the sequence numbers of its copies,
+    /// so the cluster could not become idle.
+    pub(crate) fn end_replicated_writes(&mut self) {
+        if self.replication_settled().is_ok() {
+            self.replication.fleet.end_writes();
+        }
     }
 
     /// M1: in the converged cluster, each copy that it relies on has all acknowledged writes.

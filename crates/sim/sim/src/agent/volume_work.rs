@@ -59,6 +59,7 @@ fn add_target(draft: &mut Draft) -> crate::script::edits::Edited {
         has_cluster_state: false,
         is_confirmed: true,
         is_read_only: false,
+        default_since: types::Timestamp::ZERO,
     };
     control::crud::run(draft, Action::Create(target.into()))
 }

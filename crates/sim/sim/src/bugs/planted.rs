@@ -10,7 +10,7 @@
     reason = "generated code"
 )]
 
-use ::leadership::{reserved_names, stages};
+use ::leadership::stages;
 
 include!(concat!(env!("OUT_DIR"), "/planted.rs"));
 

@@ -72,6 +72,8 @@ pub(crate) enum Waiter {
     Api { serial: u64, hash: u64 },
     /// The pipeline or a controller, which only reacts to rejections.
     Pipeline,
+    /// An entry of the migration, after which its leader dies.
+    Migration,
     /// A batch of the dispatcher.
     Batch(dispatcher::BatchId),
     /// A certificate for the agent of a link.
@@ -158,7 +160,7 @@ impl Host {
             gone: false,
             lost: false,
             copy: StateCopy::None,
-            level_max: types::level::OLDEST,
+            level_max: types::level::PREVIOUS,
         }
     }
 

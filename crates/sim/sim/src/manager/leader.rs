@@ -21,7 +21,7 @@ use crate::script::params::MS;
 use crate::world::{ManagerEvent, World};
 
 /// The leader's limits. Transactions are kept small, so that plans often need several.
-const LIMITS: Limits = Limits { plan_actions_max: 20 };
+pub(super) const LIMITS: Limits = Limits { plan_actions_max: 20 };
 
 /// A plan that is waiting to be proposed.
 #[derive(Debug)]
@@ -95,7 +95,12 @@ impl World {
         if present.is_some_and(|l| l.leadership.is_deposed(&log)) {
             self.end_leadership(at, &EndReason::Deposed);
         }
-        if let Some(leadership) = self.process(at).and_then(|p| p.lifecycle.begin(&log)) {
+        let Some(leadership) = self.process(at).and_then(|p| p.lifecycle.begin(&log)) else {
+            return;
+        };
+        if self.must_migrate(at) {
+            self.propose_migration(at, leadership);
+        } else {
             self.begin_leadership(at, leadership);
         }
     }
@@ -189,7 +194,7 @@ impl World {
         Some(self.propose(at, leadership, data, waiter))
     }
 
-    fn propose(
+    pub(super) fn propose(
         &mut self,
         at: usize,
         leadership: Leadership,
@@ -240,6 +245,7 @@ impl World {
                 self.record_verdict(verdict);
             }
             Waiter::Pipeline => {}
+            Waiter::Migration => self.crash_manager(at, 500 * MS),
             Waiter::Batch(batch) => self.batch_settled(at, leadership, batch, outcome),
             Waiter::Certificate(link, new) => self.renewed(at, link, new, outcome),
         }

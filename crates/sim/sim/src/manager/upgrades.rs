@@ -1,12 +1,12 @@
 //! Rolling upgrades: managers change version when they restart, and the feature level follows.
 //!
-//! Every cluster begins at the oldest level. Depending on the seed, the level rises at once, during
-//! the faults, or never.
+//! Every cluster begins at the level of the previous release. Depending on the seed, the level
+//! rises at once, during the faults, or never.
 
 use std::time::Duration;
 
 use cluster_state::Step;
-use types::level::{NEWEST, OLDEST};
+use types::level::{NEWEST, PREVIOUS};
 
 use crate::bugs::planted::level::{self, MemberLevel};
 use crate::manager::host::{Host, Waiter, index};
@@ -21,7 +21,7 @@ pub(crate) const GRACE: Duration = Duration::from_secs(2);
 /// upgraded within ten minutes; the others start with the new version.
 pub(crate) fn installed(seed: u64, at: usize, now: u64) -> u32 {
     let draw = mix(seed ^ mix(at as u64));
-    if draw.is_multiple_of(3) && now < mix(draw) % (600 * SEC) { OLDEST } else { NEWEST }
+    if draw.is_multiple_of(3) && now < mix(draw) % (600 * SEC) { PREVIOUS } else { NEWEST }
 }
 
 impl World {
@@ -29,7 +29,7 @@ impl World {
     pub(crate) fn raise_level(&mut self, at: usize) {
         let host = &self.hosts[at];
         let is_open = |p: &&crate::manager::host::Process| {
-            p.leadership.is_some() && p.state.feature_level() < NEWEST
+            p.leadership.is_some() && p.state.feature_level() == PREVIOUS
         };
         let Some(process) = host.process.as_ref().filter(is_open) else {
             return;

@@ -43,7 +43,7 @@ const HOST_PORTS: [u32; 3] = [8_080, 8_081, 8_082];
 /// The cluster object of a new cluster.
 pub(crate) fn cluster(rng: &mut Rng, id: ClusterId, params: &Params) -> Cluster {
     let mut cluster = Cluster {
-        feature_level: 1,
+        feature_level: params.level as u32,
         ..Cluster::new(
             id,
             ClusterSpec {
@@ -106,8 +106,8 @@ pub(crate) fn create(
     }
     mount_volume(&mut spec, number);
     if number.is_multiple_of(2) {
-        // Ignore a rejection. Pinning cannot be enabled below feature level 3, or while a task runs
-        // on a node other than the one that its volume is claimed on.
+        // Ignore a rejection. Pinning cannot be enabled while a task runs on a node other than the
+        // one that its volume is claimed on.
         let _refused = control::volume::set_policy(draft, VolumePolicy::Pin);
     }
     service::create(draft, spec, now, rng).map(drop)

@@ -121,7 +121,9 @@ const ZONES: &[Part] = &[
 /// A replicated volume. Its primary is often unable to report what happens to the standby.
 const MIRRORS: &[Part] = &[
     (Act::Replicate, 10_000, 0, 0),
-    (Act::HidePrimary, 6_000, 60_000, 0),
+    (Act::SnapshotCopies, 10_000, 30_000, 0),
+    (Act::RestoreStandby, 2_000, 6_000, 10_000),
+    (Act::HidePrimary, 6_000, 30_000, 0),
     (Act::DisconnectStandby, 3_000, 1_000, 0),
     (Act::FailStandbyDisk, 3_000, 1_000, 3_000),
     (Act::CutReplication, 5_000, 2_000, 60_000),

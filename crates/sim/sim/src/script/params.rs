@@ -92,6 +92,8 @@ params! {
     certificate_life,
     /// Whether preemption is enabled.
     preemption,
+    /// The feature level at which the cluster begins.
+    level,
 }
 
 impl Params {
@@ -126,6 +128,7 @@ impl Params {
             lost_managers: rng.one_of(&[0, 0, 1]),
             certificate_life: rng.one_of(&[3_600 * SEC, 90 * 24 * 3_600 * SEC]),
             preemption: rng.one_of(&[0, 0, 1]),
+            level: types::level::PREVIOUS.into(),
         }
         .sensible()
     }

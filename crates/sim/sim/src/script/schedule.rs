@@ -124,6 +124,12 @@ acts! {
     DisconnectStandby = "disconnect-standby",
     /// The link between the two copies is cut for `ms`.
     CutReplication = "cut-replication",
+    /// The disks of both copies get a snapshot.
+    SnapshotCopies = "snapshot-copies",
+    /// The primary's machine is gone for `ms`, and returns with the disk of its last snapshot.
+    RestorePrimary = "restore-primary",
+    /// The same happens to the standby's. Neither happens to the only copy with all writes.
+    RestoreStandby = "restore-standby",
 
     /// An operator creates a service.
     Create = "create",
@@ -223,6 +229,9 @@ acts! {
     SwitchPrimary = "switch-primary",
     /// Its copies are compared.
     VerifyReplication = "verify-replication",
+    /// A cluster of the first level stores what only its release could, and is upgraded. Each leader
+    /// then dies after one entry of the migration.
+    Migrate = "migrate",
 }
 
 /// A scheduled fault or action.

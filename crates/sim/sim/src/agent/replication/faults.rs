@@ -1,10 +1,10 @@
 //! The faults that aim at the two nodes of a replication group, and what operators ask of it.
 
 use types::NodeId;
-use types::replication::{GroupPhase, ReplicationGroup, ReplicationState};
+use types::replication::{CopyReport, GroupPhase, NodeReport, ReplicationGroup, ReplicationState};
 use wire::swarm::v1 as pb;
 
-use super::REPLICATED_SERVICE;
+use super::{REPLICATED_SERVICE, ReplicatedVolumes};
 use crate::script::params::MS;
 use crate::script::rng::Rng;
 use crate::script::schedule::{Act, Step};
@@ -27,7 +27,9 @@ impl World {
             return;
         };
         let node = match step.act {
-            Act::HidePrimary | Act::RebootPrimary | Act::FailPrimaryDisk => primary,
+            Act::HidePrimary | Act::RebootPrimary | Act::FailPrimaryDisk | Act::RestorePrimary => {
+                primary
+            }
             _ => standby,
         };
         let Some(at) = self.agent_of(node) else {
@@ -41,6 +43,14 @@ impl World {
                 self.stop_node(Act::RebootNode, at, us, false);
             }
             Act::CutReplication => self.replication.cut_until = self.now + us,
+            Act::SnapshotCopies => {
+                let ReplicatedVolumes { fleet, snapshots, .. } = &mut self.replication;
+                for node in [primary, standby] {
+                    snapshots.extend(fleet.snapshot(node).map(|snapshot| (node, snapshot)));
+                }
+            }
+            Act::RestorePrimary => self.restore_disk(at, standby, us),
+            Act::RestoreStandby => self.restore_disk(at, primary, us),
             Act::DisconnectStandby => {
                 if let Some(group) = self.oracle.state().replication_group_of(REPLICATED_SERVICE) {
                     self.replication.fleet.disconnect_politely(node, group.id);
@@ -51,6 +61,25 @@ impl World {
                 self.replication.broken_until.insert(node, self.now + us);
                 self.replication.failed_disks.insert(node);
             }
+        }
+    }
+
+    /// Reboots a machine with the disk of its last snapshot, if its peer's copy is current.
+    fn restore_disk(&mut self, at: usize, peer: NodeId, us: u64) {
+        let group = self.oracle.state().replication_group_of(REPLICATED_SERVICE);
+        let snapshot = self.replication.snapshots.get(&self.agents[at].node).cloned();
+        let (Some(group), Some(snapshot)) = (group.map(|group| group.id), snapshot) else {
+            return;
+        };
+
+        let fleet = &mut self.replication.fleet;
+        let is_current =
+            |report: NodeReport| report.copies.get(&group).is_some_and(CopyReport::is_up_to_date);
+        if fleet.report(peer).is_some_and(is_current)
+            && fleet.audit(peer, Some(group), REPLICATED_SERVICE).is_ok()
+        {
+            self.stop_node(Act::RebootNode, at, us, false);
+            self.replication.fleet.restore(&snapshot);
         }
     }
 
@@ -131,11 +160,15 @@ impl World {
         });
     }
 
-    /// Whether only the standby could prove that the primary's copy is current, and it is gone.
+    /// Whether only the standby could prove that the primary's copy is current, and it is gone or
+    /// has an older disk.
     fn is_primary_stranded(&self, group: &ReplicationGroup) -> bool {
         let (state, spec) = (self.oracle.state(), &group.spec);
         let awaits_standby = matches!(spec.phase, GroupPhase::Fencing | GroupPhase::Syncing);
-        let is_standby_gone = spec.standby.is_none_or(|node| !self.is_alive(node));
+        let is_restored =
+            |node| state.replicated_copy(group.id, node).is_some_and(|copy| copy.is_restored);
+        let is_standby_gone =
+            spec.standby.is_none_or(|node| !self.is_alive(node) || is_restored(node));
 
         awaits_standby
             && is_standby_gone
