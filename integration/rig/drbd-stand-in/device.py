@@ -5,7 +5,8 @@
                                                   └─> WFBitMapT ─> SyncTarget ─┘
 
 A write ends when both copies have it. A primary that loses a current peer freezes until the
-`fence-peer` handler agrees, or the peer is back. See `design/testing.md`.
+`fence-peer` handler agrees, or the peer is back. A resync covers only the chunks in the bitmaps of
+the two copies, unless their metadata asks for more. See `design/testing.md`.
 """
 
 import errno
@@ -21,14 +22,17 @@ from dataclasses import asdict
 from pathlib import Path
 
 import kernel_files
-from disk import CHUNK_BYTES, Disk, DiskState, Metadata
-from handshake import Greeting, Part, Refused, negotiate
+from disk import CHUNK_BYTES, Disk, DiskState, Metadata, chunks_of
+from handshake import Greeting, Part, Refused, are_bitmaps_enough, negotiate
 from link import Link, LinkLost, Message, Network
 
 NOT_CONNECTED = ("StandAlone", "WFConnection", "WFReportParams")
 
 # The exit code with which `fence-peer` lets a node continue alone.
 PEER_IS_OUTDATED = 4
+
+# How often the count of writes is shown anew, in seconds.
+COUNT_PERIOD = 0.2
 
 
 def in_background(work: Callable[[], None]) -> None:
@@ -53,6 +57,11 @@ class Device:
         self.disk: Disk | None = None
         self.state = DiskState.Diskless
         self.generations: list[str] = []
+        self.base = ""
+        self.needs_full_sync = False
+        # The offsets of the chunks that may differ from the peer's.
+        self.bitmap: set[int] = set()
+        self.written_bytes = 0
         self.is_primary = False
         self.is_crashed_primary = False
         self.is_frozen = False
@@ -66,6 +75,7 @@ class Device:
         self.differing_bytes = 0
         self.shown = ""
         self.show()
+        in_background(self.show_writes)
 
     # ---- the state
 
@@ -84,7 +94,15 @@ class Device:
         if self.disk is None:
             return
         was_primary = self.is_primary or self.is_crashed_primary
-        metadata = Metadata(self.state, self.peer_state.is_behind(), was_primary, self.size, self.generations)
+        metadata = Metadata(
+            state=self.state,
+            is_peer_behind=self.peer_state.is_behind(),
+            was_primary=was_primary,
+            size=self.size,
+            generations=self.generations,
+            base=self.base,
+            needs_full_sync=self.needs_full_sync,
+        )
         try:
             self.disk.update(metadata)
         except OSError:
@@ -102,12 +120,21 @@ class Device:
             self.shown = line
             self.log(line)
 
-        lines = f"{line}\n    pe:0 oos:{self.differing_bytes // 1024}\n"
+        lines = f"{line}\n    dw:{self.written_bytes // 1024} pe:0 oos:{self.differing_bytes // 1024}\n"
         if self.connection in ("SyncSource", "SyncTarget"):
             lines += f"\tsync'ed: {self.percent}.0%\n"
         if self.connection == "VerifyS":
             lines += f"\tverified: {self.percent}.0%\n"
         kernel_files.publish_status(self.minor, lines)
+
+    def show_writes(self) -> None:
+        shown_bytes = 0
+        while True:
+            time.sleep(COUNT_PERIOD)
+            with self.changed:
+                if self.disk and self.written_bytes != shown_bytes:
+                    shown_bytes = self.written_bytes
+                    self.show()
 
     def log(self, text: str) -> None:
         print(f"{time.time():.3f} {text}", file=sys.stderr, flush=True)
@@ -203,6 +230,9 @@ class Device:
 
             self.disk = disk
             self.generations = stored.generations
+            self.base = stored.base
+            self.needs_full_sync = stored.needs_full_sync
+            self.bitmap = set(disk.activity)
             self.is_crashed_primary = stored.was_primary
             self.peer_state = DiskState.Outdated if stored.is_peer_behind else DiskState.DUnknown
             self.state = min(DiskState(stored.state), DiskState.Consistent)
@@ -311,8 +341,12 @@ class Device:
             if self.is_frozen or self.connection == "WFBitMapS" or self.disk is not disk:
                 return False
             link = self.link if self.is_connected() else None
+            self.written_bytes += len(data)
 
+        chunks = chunks_of(offset, len(data))
+        disk.log_activity(chunks)
         if link is None:
+            self.bitmap |= chunks
             disk.write(offset, data)
             return True
 
@@ -321,6 +355,7 @@ class Device:
             disk.write(offset, data)
             link.next_answer()
             return True
+        self.bitmap |= chunks
         return False
 
     # ---- the peer
@@ -350,6 +385,8 @@ class Device:
                 discards_changes=link.network.discards_changes,
                 state=self.state,
                 generations=self.generations,
+                base=self.base,
+                needs_full_sync=self.needs_full_sync,
                 size=self.size,
                 capacity=disk.capacity(),
             )
@@ -367,7 +404,7 @@ class Device:
             if part == Part.SOURCE:
                 self.connection, self.state = "WFBitMapS", DiskState.UpToDate
                 self.peer_state = min(DiskState(peer.state), DiskState.Consistent)
-                in_background(lambda: self.resync(link, disk))
+                in_background(lambda: self.resync(link, disk, are_bitmaps_enough(own, peer)))
             elif part == Part.TARGET:
                 self.connection, self.peer_state = "WFBitMapT", DiskState.UpToDate
                 self.state = min(self.state, DiskState.Outdated)
@@ -380,8 +417,13 @@ class Device:
         self.connection = "Connected"
         self.state = self.peer_state = DiskState.UpToDate
         self.generations = generations
+        self.base = generations[-1]
+        self.needs_full_sync = False
+        self.bitmap = set()
         self.is_crashed_primary = False
         self.differing_bytes = 0
+        if self.disk and not self.is_primary:
+            self.disk.clear_activity()
 
     def declare_equal(self, link: Link, generations: list[str]) -> None:
         with self.traffic:
@@ -389,11 +431,16 @@ class Device:
         with self.change_on(link):
             self.become_equal(generations)
 
-    def compare(self, link: Link, disk: Disk, on_difference: Callable[[int], object]) -> None:
-        """Calls a function with the offset of each chunk that differs, while no write runs."""
+    def list_used_chunks(self, link: Link, disk: Disk) -> list[int]:
         with self.traffic:
-            offsets = sorted({*disk.used_chunks(), *link.call("list")["offsets"]})
+            return sorted({*disk.used_chunks(), *link.call("list")["offsets"]})
 
+    def list_marked_chunks(self, link: Link) -> list[int]:
+        with self.traffic:
+            return sorted({*self.bitmap, *link.call("bitmap")["offsets"]})
+
+    def compare(self, link: Link, disk: Disk, offsets: list[int], on_difference: Callable[[int], object]) -> None:
+        """Calls a function with the offset of each chunk that differs, while no write runs."""
         for done, offset in enumerate(offsets):
             percent = done * 20 // len(offsets) * 5
             with self.traffic:
@@ -407,21 +454,30 @@ class Device:
             with self.change_on(link):
                 self.percent = percent
 
-    def resync(self, link: Link, disk: Disk) -> None:
+    def resync(self, link: Link, disk: Disk, is_partial: bool) -> None:
+        sent: list[int] = []
+
+        def send(offset: int) -> None:
+            link.call("write", disk.read(offset, CHUNK_BYTES), offset=offset)
+            sent.append(offset)
+
         with self.using(link):
             with self.traffic:
                 link.call("resync")
             with self.change_on(link):
                 self.connection, self.peer_state = "SyncSource", DiskState.Inconsistent
 
-            self.compare(link, disk, lambda offset: link.call("write", disk.read(offset, CHUNK_BYTES), offset=offset))
+            offsets = self.list_marked_chunks(link) if is_partial else self.list_used_chunks(link, disk)
+            self.compare(link, disk, offsets, send)
+            self.log(f"resync of {len(offsets)} {'marked' if is_partial else 'used'} chunks has sent {len(sent)}")
             self.declare_equal(link, self.generations)
 
     def count_differences(self, link: Link, disk: Disk) -> None:
         with self.using(link):
             differing: list[int] = []
-            self.compare(link, disk, differing.append)
+            self.compare(link, disk, self.list_used_chunks(link, disk), differing.append)
             with self.change_on(link):
+                self.bitmap |= set(differing)
                 self.connection, self.differing_bytes = "Connected", len(differing) * CHUNK_BYTES
 
     def handle(self, link: Link, disk: Disk, request: Message) -> None:
@@ -436,9 +492,12 @@ class Device:
                 if self.link is not link:
                     raise LinkLost
                 disk.write(request["offset"], request["data"])
+                self.written_bytes += len(request["data"])
             link.send("answer")
         elif kind == "list":
             link.send("answer", offsets=disk.used_chunks())
+        elif kind == "bitmap":
+            link.send("answer", offsets=sorted(self.bitmap))
         elif kind == "digest":
             self.note_progress(link, request["percent"])
             link.send("answer", digest=disk.digest(request["offset"]))

@@ -16,6 +16,14 @@ CHUNK_BYTES = 1 << 20
 METADATA_BYTES = 4096
 GENERATIONS_MAX = 200
 
+# The activity log follows it, with one byte for each chunk.
+ACTIVITY_OFFSET = METADATA_BYTES
+
+
+def chunks_of(offset: int, length: int) -> set[int]:
+    """Returns the offsets of the chunks that a range touches."""
+    return set(range(offset - offset % CHUNK_BYTES, offset + length, CHUNK_BYTES))
+
 
 class DiskState(IntEnum):
     """DRBD's names, in DRBD's order."""
@@ -39,6 +47,9 @@ class Metadata:
     size: int = 0
     # One is added whenever a primary continues without its peer. A new copy has none.
     generations: list[str] = field(default_factory=list)
+    # The generation in which the copy was last equal to its peer's. The bitmap has the changes since then.
+    base: str = ""
+    needs_full_sync: bool = False
 
     def store(self, device: str) -> None:
         self.generations = self.generations[-GENERATIONS_MAX:]
@@ -65,6 +76,25 @@ class Disk:
         self.file = loops.backing_file(data_device).open("r+b", buffering=0)
         # Pages that were read ahead would count as data.
         os.posix_fadvise(self.file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+
+        # The chunks that this copy has written as the primary. After a power cut, any of them may differ.
+        self.meta_file = loops.backing_file(meta_device).open("r+b", buffering=0)
+        flags = os.pread(self.meta_file.fileno(), self.capacity() // CHUNK_BYTES + 1, ACTIVITY_OFFSET)
+        self.activity = {index * CHUNK_BYTES for index, flag in enumerate(flags) if flag}
+
+    def log_activity(self, chunks: set[int]) -> None:
+        self.store_flags(chunks - self.activity, b"\1")
+        self.activity |= chunks
+
+    def clear_activity(self) -> None:
+        self.store_flags(self.activity, b"\0")
+        self.activity = set()
+
+    def store_flags(self, chunks: set[int], flag: bytes) -> None:
+        for offset in chunks:
+            os.pwrite(self.meta_file.fileno(), flag, ACTIVITY_OFFSET + offset // CHUNK_BYTES)
+        if chunks:
+            os.fdatasync(self.meta_file.fileno())
 
     def capacity(self) -> int:
         return loops.size(self.data_device)

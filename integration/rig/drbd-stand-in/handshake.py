@@ -25,6 +25,8 @@ class Greeting:
     discards_changes: bool
     state: int
     generations: list[str]
+    base: str
+    needs_full_sync: bool
     size: int
     capacity: int
 
@@ -56,6 +58,11 @@ def choose_source(own: Greeting, peer: Greeting) -> Greeting | None:
     if own.discards_changes == peer.discards_changes:
         raise Refused("split brain")
     return peer if own.discards_changes else own
+
+
+def are_bitmaps_enough(own: Greeting, peer: Greeting) -> bool:
+    """Whether a resync covers only the marked chunks. As in DRBD, an older disk of one generation passes."""
+    return own.base == peer.base and all(side.is_usable() and not side.needs_full_sync for side in (own, peer))
 
 
 def negotiate(own: Greeting, peer: Greeting) -> Part:

@@ -148,8 +148,16 @@ def main() -> None:
 
             Metadata().store(device)
         case ["drbdmeta", _, "v08", _, "flex-external", "apply-al"]:
-            # There is no activity log, because every resync compares all data.
+            # The device applies its activity log when it attaches the copy.
             pass
+        case ["drbdmeta", "--force", _, "v08", device, "flex-external", "set-gi", "::::::::1" | "::::::::1::1" as flags]:
+            # The ninth field asks for a full resync, and the eleventh marks a crashed primary.
+            from disk import Metadata
+
+            metadata = Metadata.load(device)
+            metadata.needs_full_sync = True
+            metadata.was_primary |= flags.endswith("1::1")
+            metadata.store(device)
         case ["losetup", "--find", _, file]:
             loops.attach(Path(file))
         case ["losetup", "-c", device]:

@@ -96,6 +96,33 @@ def both_lose_power(scene: Scene) -> None:
     scene.restore()
 
 
+def return_with_an_older_disk(scene: Scene, worker: Worker) -> None:
+    """The cluster notices the age of some of these snapshots, and not of others."""
+    worker.take_snapshot()
+    scene.lab.await_pair()
+    scene.clients.await_commits()
+    scene.pause(8)
+    worker.restore_snapshot()
+    scene.survive()
+
+
+def standby_returns_with_an_older_disk(scene: Scene) -> None:
+    return_with_an_older_disk(scene, scene.standby)
+
+
+def primary_returns_with_an_older_disk(scene: Scene) -> None:
+    return_with_an_older_disk(scene, scene.primary)
+
+
+def primary_reboots_without_a_failover(scene: Scene) -> None:
+    """Its copy gets new metadata, and is rebuilt from the standby's."""
+    scene.lab.swarmctl("node", "update", "--availability", "pause", scene.standby.name)
+    scene.primary.cut_power()
+    scene.restore()
+    require(scene.clients.await_commits() == scene.primary.address, "the volume failed over")
+    scene.lab.swarmctl("node", "update", "--availability", "active", scene.standby.name)
+
+
 def begin_rebuild(scene: Scene) -> None:
     scene.lab.partition(scene.primary, scene.standby)
     scene.clients.await_commits()
@@ -197,5 +224,6 @@ FAULTS = [
     standby_is_cut_off, leader_is_cut_off, link_breaks, brief_partition, quick_reboot,
     copy_and_leader_lose_power, both_lose_power, primary_loses_power_in_rebuild,
     standby_loses_power_in_rebuild, leader_loses_power_in_rebuild, partition_in_rebuild,
-    power_cut_in_growth, power_cut_in_conversion,
+    power_cut_in_growth, power_cut_in_conversion, standby_returns_with_an_older_disk,
+    primary_returns_with_an_older_disk, primary_reboots_without_a_failover,
 ]

@@ -1,8 +1,10 @@
 """A cluster of three native managers and emulated workers, with PostgreSQL on a volume."""
 
 import json
+import os
 import re
 import shutil
+import signal
 import subprocess
 import time
 from collections.abc import Iterator
@@ -84,6 +86,21 @@ class Worker(Machine):
         if not self.is_on():
             super().boot()
             self.step("boot")
+
+    def take_snapshot(self) -> None:
+        """Pauses the machine for the copy, which then shows its disk at one instant."""
+        self.sh("sync -f /var")
+        pid = int((DIRECTORY / f"{self.name}.pid").read_text())
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            shutil.copy(DIRECTORY / f"{self.name}.qcow2", DIRECTORY / "snapshot")
+        finally:
+            os.kill(pid, signal.SIGCONT)
+
+    def restore_snapshot(self) -> None:
+        """Leaves the machine off."""
+        self.cut_power()
+        (DIRECTORY / "snapshot").replace(DIRECTORY / f"{self.name}.qcow2")
 
     def reboot(self) -> None:
         question = ["ssh", self.number, "cat /proc/sys/kernel/random/boot_id"]

@@ -9,5 +9,6 @@ mod conversion;
 mod earlier_release;
 mod faults;
 mod git;
+mod older_disks;
 mod shop;
 mod worst_day;
