@@ -17,7 +17,7 @@ use privileges::escalation::privilege;
 use privileges::{shared_logins, spec};
 use types::access::Stack;
 use types::route::ANY_HOST;
-use types::{Service, ServiceSpec, level};
+use types::{Service, ServiceSpec};
 use wire::swarm::v1 as pb;
 
 use super::grants::change_grants;
@@ -96,9 +96,7 @@ fn adopt(draft: &mut Draft, name: &str) -> Result<()> {
     let before = draft.state().clone();
     record(draft, name, |owned| take_objects(&before, name, owned))?;
 
-    if before.feature_level() >= level::LOGINS
-        && let Some(old) = draft.state().stack(name)
-    {
+    if let Some(old) = draft.state().stack(name) {
         let mut stack = Stack::clone(old);
         stack.logins.extend(shared_logins::in_use(&before, old));
         if stack != **old {

@@ -138,12 +138,6 @@ fn with_changes(state: &State, old: &Stack, request: &pb::GrantRequest) -> Resul
         memory_bytes: request.quota_memory_bytes.unwrap_or(old.quota.memory_bytes),
         replicated_bytes: request.quota_replicated_bytes.unwrap_or(old.quota.replicated_bytes),
     };
-    if stack.quota.replicated_bytes > 0 {
-        crud::require_level(state, types::level::GROWING_VOLUMES, "a quota of replicated volumes")?;
-    }
-    if stack.quota.is_set() {
-        crud::require_level(state, types::level::QUOTAS, "a quota")?;
-    }
     Ok(stack)
 }
 

@@ -14,7 +14,6 @@
 mod adoption;
 mod attempt;
 mod backup_changes;
-mod compat;
 mod copies;
 mod endpoints;
 pub mod errors;
@@ -29,6 +28,7 @@ mod ownership;
 pub mod previews;
 mod push;
 mod quota;
+mod reclaimed_repositories;
 mod reuse;
 mod route_changes;
 pub mod source_users;

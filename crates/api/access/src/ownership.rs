@@ -25,6 +25,7 @@ use types::image::{self, ImageKind};
 use types::operation::OperationKind;
 use types::{Inventory, Operation, Service, ServiceSpec, StoredImage};
 
+use super::reclaimed_repositories::reclaimed_from;
 use super::{
     Principal, Result, backup_changes, copies, endpoints, forbid, image_volumes, not_yours,
     objects, push, quota, reuse, runs_host_processes,
@@ -391,7 +392,7 @@ impl<'a> Authorizer<'a> {
                     });
                 }
 
-                match crate::compat::reclaimed_from(self.draft.state(), &image.manifest).cloned() {
+                match reclaimed_from(self.draft.state(), &image.manifest).cloned() {
                     Some(stack) => record(self.draft, stack.name(), |owned| {
                         _ = owned.images.remove(&repository)
                     }),

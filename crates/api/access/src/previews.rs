@@ -12,7 +12,6 @@ use types::access::Stack;
 use types::container::Mount;
 use types::copies::setting::EXPIRES;
 use types::copies::{PREVIEW_LABEL, Preview, PreviewGrant, all_previews, setting_in};
-use types::level::TEAM_PREVIEWS;
 use types::{Annotations, Entropy, ServiceSpec};
 
 use super::{Principal, Result, forbid, users};
@@ -52,7 +51,7 @@ pub fn explain_missing_grant(name: &str) -> String {
 /// Replaces the grant for the previews of a stack.
 ///
 /// # Errors
-/// If the name is invalid, or the feature level does not allow the grant.
+/// If the name is invalid.
 pub fn store_grant(
     draft: &mut Draft,
     parent: &str,
@@ -65,7 +64,6 @@ pub fn store_grant(
         return crud::run(draft, Action::Update(changed.into()));
     }
 
-    crud::require_level(&state, TEAM_PREVIEWS, "a preview of a stack without a deployer")?;
     users::check_name(Kind::Stack, parent)?;
     take_grant(draft, parent)?;
     if grant == PreviewGrant::default() {

@@ -50,7 +50,7 @@ pub fn remove(draft: &mut Draft, stack: &str) -> Result<()> {
 pub enum Reach {
     /// All that the role of the source allows.
     Stack,
-    /// Only the previews of the stack, from the feature level that can store this.
+    /// Only the previews of the stack.
     Previews,
 }
 
@@ -64,7 +64,7 @@ pub fn log_in(
     let login = Login(Sha256(users::random_secret(entropy)));
     let mut user = User::clone(users::find(draft.state(), &user_name(stack))?);
     user.preview_stacks.clear();
-    if reach == Reach::Previews && draft.state().feature_level() >= types::level::TEAM_PREVIEWS {
+    if reach == Reach::Previews {
         user.preview_stacks.insert(stack.to_owned());
     }
     user.credentials =

@@ -73,7 +73,6 @@ pub fn add(
     request: &pb::AddUserRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<pb::UserSummary> {
-    crud::require_level(draft.state(), types::level::USERS, "a user")?;
     check_name(Kind::User, &request.name)?;
     create(draft, request, entropy)
 }
@@ -85,7 +84,7 @@ pub(super) fn create(
     entropy: &mut dyn Entropy,
 ) -> Result<pb::UserSummary> {
     let role: Role = request.role.parse().or_else(invalid)?;
-    let preview_stacks = checked_preview_stacks(draft.state(), request)?;
+    let preview_stacks = checked_preview_stacks(request)?;
     if (role == Role::Deployer) == (request.stacks.is_empty() && preview_stacks.is_empty()) {
         return invalid(
             "a deployer needs at least one stack, and the other roles take none".into(),
@@ -120,12 +119,11 @@ pub(super) fn create(
 
 /// Returns the stacks of a user who reaches only previews. Such a user is not a deployer of
 /// those stacks, so they get no record and adopt nothing.
-fn checked_preview_stacks(state: &State, request: &pb::AddUserRequest) -> Result<BTreeSet<String>> {
+fn checked_preview_stacks(request: &pb::AddUserRequest) -> Result<BTreeSet<String>> {
     if request.preview_stacks.is_empty() {
         return Ok(BTreeSet::new());
     }
 
-    crud::require_level(state, types::level::TEAM_PREVIEWS, "a user for previews")?;
     if !request.stacks.is_empty() {
         return invalid("a user works either in stacks, or only in their previews".into());
     }

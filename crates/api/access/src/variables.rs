@@ -190,7 +190,6 @@ pub fn change(
 ) -> Result<pb::ChangeVariablesResponse> {
     let state = draft.state();
     let project = &request.project;
-    crud::require_level(state, types::level::VARIABLES, "a stored variable")?;
     check_scope(state, project)?;
     require_writer(state, &author.principal, project)?;
 
@@ -235,7 +234,6 @@ fn check_scope(state: &State, project: &str) -> Result<()> {
         Scope::AllPreviews(parent) => (parent, None),
         Scope::NewPreview { parent, stack } => (parent, Some(stack)),
     };
-    crud::require_level(state, types::level::TEAM_PREVIEWS, "a variable for previews")?;
     check_stack_name(parent)?;
     let Some(stack) = stack else { return Ok(()) };
     check_stack_name(stack)?;

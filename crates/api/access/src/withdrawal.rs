@@ -25,8 +25,9 @@ const AMENDED_BYTES_MAX: usize = RELEASE_BYTES_MAX * 3 / 2;
 
 /// Removes the routes and ports that a stack has lost from its services, and describes each.
 ///
-/// A named host or port that is granted to a different stack counts as lost too, because release
-/// 0.3.0 withdrew grants without changing services.
+/// A named host or port that is granted to a different stack counts as lost too.
+///
+/// Stored by 0.3.0, a service may still use a grant that was withdrawn.
 pub(super) fn withdraw(
     draft: &mut Draft,
     old: &Stack,

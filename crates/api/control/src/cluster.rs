@@ -60,7 +60,7 @@ pub fn update(
         validate::cluster_limits(&cluster.spec, &spec)?;
         keep_ticks(&cluster.spec, &mut spec)?;
         check_supported(&cluster.spec, &spec)?;
-        check_user_port(draft.state(), &cluster.spec, &spec)?;
+        check_user_port(&cluster.spec, &spec)?;
         overcommit::admit(draft.state(), &cluster.spec, &mut spec)?;
         cluster.spec = spec;
     }
@@ -124,28 +124,21 @@ fn check_supported(old: &ClusterSpec, new: &ClusterSpec) -> Result<()> {
     Ok(())
 }
 
-fn check_user_port(state: &State, old: &ClusterSpec, new: &ClusterSpec) -> Result<()> {
+fn check_user_port(old: &ClusterSpec, new: &ClusterSpec) -> Result<()> {
     let [old, new] = [old, new].map(|spec| spec.annotations.labels.get(user_port::LABEL));
     if old == new {
         return Ok(());
     }
 
-    match new.map(|text| text.parse()) {
-        None | Some(Ok(UserPort::Off)) => Ok(()),
-        Some(Ok(UserPort::At(_))) => {
-            crud::require_level(state, types::level::USER_PORT, "--user-port")
-        }
+    match new.map(|text| text.parse::<UserPort>()) {
+        None | Some(Ok(_)) => Ok(()),
         Some(Err(why)) => Err(ControlError::Argument(format!("label {}: {why}", user_port::LABEL))),
     }
 }
 
 /// Returns the address on which the cluster's setting tells every manager to serve users.
 pub fn user_address(state: &State) -> Option<SocketAddr> {
-    let cluster = state.cluster()?;
-    if cluster.feature_level < types::level::USER_PORT {
-        return None;
-    }
-    UserPort::of(&cluster.spec.annotations.labels)?.address()
+    UserPort::of(&state.cluster()?.spec.annotations.labels)?.address()
 }
 
 fn unsupported(field: &str, what: &str) -> ControlError {

@@ -7,6 +7,11 @@ pub(crate) fn activate(host: &str) -> String {
     format!("`swarmctl node update --availability active {host}` lets {host} take tasks again")
 }
 
+/// Quotes a text as one shell word. No shell can pass a NUL, so such a text becomes a placeholder.
+pub(crate) fn quoted(text: &str) -> String {
+    shlex::try_quote(text).map_or_else(|_| "VALUE".to_owned(), String::from)
+}
+
 /// Returns a node's name for a suggested command, or its ID if the name is not safe in a shell.
 /// Nodes choose their own host names.
 pub(crate) fn node_argument(hostname: &str, id: NodeId) -> String {

@@ -19,7 +19,6 @@ use control_base::lookup::{image_named, image_versions};
 use types::image::{
     self, Blob, DOCUMENT_BYTES_MAX, IMAGES_MAX, ImageKind, LAYER_BYTES_MAX, LAYERS_MAX, Manifest,
 };
-use types::level::{IMAGE_PLATFORMS, PROJECT_BUILDS, STORED_IMAGES};
 use types::{Cluster, Entropy, ImageId, Meta, NodeId, ServiceSpec, StoredImage};
 use wire::swarm::v1 as pb;
 
@@ -86,9 +85,8 @@ pub fn check(state: &State, spec: &ServiceSpec) -> Result<()> {
 
 /// Refuses an image that could not be recorded, before its blobs are sent.
 pub fn check_manifest(state: &State, manifest: &Manifest) -> Result<()> {
-    crud::require_level(state, STORED_IMAGES, "storing an image")?;
     if manifest.is_list() {
-        lists::check(state, manifest)?;
+        lists::check(manifest)?;
     }
 
     let name = &manifest.name;
@@ -147,7 +145,6 @@ pub fn commit_explicit(
     manifest: Manifest,
     entropy: &mut dyn Entropy,
 ) -> Result<String> {
-    crud::require_level(draft.state(), PROJECT_BUILDS, "the origin of an image")?;
     let kind = ImageKind::Tagged;
     let new = record_for(draft.state(), manifest, kind, entropy)?;
     share(draft, StoredImage { kind, is_explicit: true, ..new })
@@ -172,9 +169,9 @@ fn record_for(
         builds: BTreeMap::new(),
     };
 
-    // The copies of a registry image share its reference. An earlier leader expects only one.
+    // The copies of a registry image share its reference.
     let reference = new.reference();
-    let is_per_platform = kind == ImageKind::Copy && state.feature_level() >= IMAGE_PLATFORMS;
+    let is_per_platform = kind == ImageKind::Copy;
     let existing = state.stored_images().iter().find(|known| {
         known.reference() == reference
             && (!is_per_platform || known.manifest.platform == new.manifest.platform)
@@ -325,7 +322,6 @@ pub fn set_policy(draft: &mut Draft, keep_images: bool) -> Result<bool> {
         return Ok(false);
     }
 
-    crud::require_level(&state, STORED_IMAGES, "keeping registry images")?;
     let cluster = Cluster { keep_images, ..Cluster::clone(cluster) };
     crud::run(draft, Action::Update(cluster.into()))?;
 

@@ -17,7 +17,7 @@ use types::ingress::Proxy;
 use wire::swarm::v1 as pb;
 
 pub(crate) use self::settings::stop_orders;
-pub use self::settings::{disable, enable, keep_external_account};
+pub use self::settings::{disable, enable};
 use crate::crud;
 use crate::error::ControlError;
 

@@ -19,7 +19,6 @@
 
 pub mod ca;
 pub mod cluster;
-pub mod compat;
 pub mod config;
 pub mod crud;
 pub mod explain;
@@ -35,6 +34,7 @@ pub mod network;
 pub mod node;
 pub mod node_loss;
 mod one_off;
+pub mod previous;
 pub mod recovery;
 pub mod secret;
 pub mod service;

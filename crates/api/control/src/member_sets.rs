@@ -28,7 +28,6 @@ pub fn set_override(
     request: &pb::SetMemberOverrideRequest,
 ) -> Result<pb::SetMemberOverrideResponse, ControlError> {
     let state = draft.state().clone();
-    crud::require_level(&state, types::level::MEMBERS, "ignoring members")?;
     let purposes: &[Purpose] = match request.scope() {
         Scope::Node => &[Purpose::Drain, Purpose::Move],
         Scope::Volume => &[Purpose::Move],

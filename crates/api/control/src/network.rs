@@ -28,13 +28,6 @@ pub fn create(
     if spec.is_encrypted() {
         data_path::check_available(draft.state(), "an encrypted network")?;
     }
-    if spec.ipv6_enabled {
-        crud::require_level(draft.state(), types::level::DUAL_STACK, "an IPv6 network")?;
-    }
-    if spec.is_local() {
-        let what = format!("a {} network", spec.driver_name());
-        crud::require_level(draft.state(), types::level::LOCAL_NETWORKS, &what)?;
-    }
     if spec.ingress
         && let Some(existing) = draft.state().networks().iter().find(|other| other.spec.ingress)
     {

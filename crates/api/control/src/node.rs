@@ -375,10 +375,9 @@ mod tests {
     }
 
     /// Reads a node, lets it report twice, and then sends two updates from that version.
-    fn update_twice_after_reports(feature_level: u32) -> [bool; 2] {
+    fn update_twice_after_reports() -> [bool; 2] {
         let now = Timestamp::from_secs(1);
-        let cluster = types::Cluster::new(ClusterId::MIN, ClusterSpec::default());
-        let cluster = types::Cluster { feature_level, ..cluster };
+        let cluster = test_cluster::cluster_object(ClusterId::MIN);
         let mut state =
             state_with(now, [cluster.into(), Node::new(id(2), NodeSpec::default()).into()]);
         let read = state.nodes().get(id(2)).unwrap().meta.version;
@@ -403,9 +402,7 @@ mod tests {
 
     #[test]
     fn only_a_change_of_the_spec_makes_an_update_out_of_sequence() {
-        let level = types::level::NODE_SPEC_VERSIONS;
-        assert_eq!(update_twice_after_reports(level), [true, false]);
-        assert_eq!(update_twice_after_reports(level - 1), [false, false]);
+        assert_eq!(update_twice_after_reports(), [true, false]);
     }
 
     /// A node whose newest certificate lives for an hour.

@@ -27,7 +27,7 @@ use types::settings::escaped;
 use types::{Entropy, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState, Timestamp};
 use wire::api;
 
-pub use self::given_spec::spec;
+pub use self::given_spec::{restore_login, spec};
 use self::storing::Entrance;
 use crate::crud;
 use crate::error::ControlError;
@@ -98,13 +98,6 @@ impl ServiceUpdate {
     /// Returns a rollback of the service's current version.
     pub fn roll_back(service: &Service) -> Self {
         Self { rollback: true, ..Self::to(service, ServiceSpec::clone(&service.spec)) }
-    }
-
-    /// Infers the author from the spec, for a client that has not said what it can express.
-    pub fn infer_author(&mut self, state: &State) {
-        if let Ok(service) = crud::find(state.services(), &self.id) {
-            self.author = Author::of_earlier_client(&service.spec, &self.spec);
-        }
     }
 
     /// Begins the review of this update, which is about to be applied to the draft.

@@ -24,7 +24,6 @@ use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Key, Kind, State};
 use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX, VolumePolicy, is_volume_name};
-use types::level::VOLUME_CLAIMS;
 use types::task::Eviction;
 use types::{Claim, ClaimId, Cluster, Entropy, Inventory, Meta, NodeId, Task, TaskState};
 use volume_claims::FIRST_COPY;
@@ -66,7 +65,6 @@ pub fn set_policy(draft: &mut Draft, policy: VolumePolicy) -> Result<()> {
         return Ok(());
     }
 
-    crud::require_level(state, VOLUME_CLAIMS, "volume pinning")?;
     if policy == VolumePolicy::Warn
         && state.replication_groups().iter().any(|group| !group.spec.volumes.is_empty())
     {
@@ -92,8 +90,8 @@ pub fn set_policy(draft: &mut Draft, policy: VolumePolicy) -> Result<()> {
 
 /// Replaces the inventory of a node, unless it is unchanged.
 pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest) -> Result<()> {
+    backup::report_outgrown(draft, node, &request.outgrown_backups)?;
     let state = draft.state();
-    crud::require_level(state, VOLUME_CLAIMS, "a report of volumes")?;
 
     let mut names = request.local.iter().chain(&request.shared);
     if names.clone().count() > INVENTORY_NAMES_MAX
@@ -108,13 +106,8 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         return Err(ControlError::not_found(Kind::Node, node));
     }
 
-    // A node of an earlier release takes the spare of a removed volume for an ordinary one.
-    let mut local: BTreeSet<_> = request.local.into_iter().collect();
-    local.retain(|name| !types::removal::is_spare(name));
-    let mut empty = BTreeSet::new();
-    if state.feature_level() >= types::level::ADMISSION {
-        empty.extend(request.empty.into_iter().filter(|name| local.contains(name)));
-    }
+    let local: BTreeSet<_> = request.local.into_iter().collect();
+    let empty = request.empty.into_iter().filter(|name| local.contains(name)).collect();
 
     let stored = state.inventories().get(node);
     let inventory = Inventory {
@@ -180,7 +173,6 @@ pub fn pin(
 
     let state = draft.state().clone();
     let name = request.name.as_str();
-    crud::require_level(&state, VOLUME_CLAIMS, "volume pinning")?;
     if !is_volume_name(name) {
         return Err(ControlError::Argument(format!("invalid volume name {name:?}")));
     }

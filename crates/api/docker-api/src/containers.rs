@@ -132,22 +132,21 @@ pub fn operation<'a>(task: &Task, method: &Method, requested: &'a str) -> Result
 /// Returns the name of a node whose engine accepts requests from managers.
 ///
 /// # Errors
-/// Fails if the node was removed, is down, is a stock engine, or runs swarmd 0.1.0.
+/// Fails if the node was removed, is down, or is a stock engine.
 pub fn reachable(state: &State, node: Option<NodeId>) -> Result<&str> {
     let gone = || ApiError::unavailable("the node of this container was removed");
     let node = node.and_then(|id| state.nodes().get(id)).ok_or_else(gone)?;
     let name = node.name();
-    let runs = match node.conditions().agent_version() {
-        _ if node.status.state == NodeState::Down => {
-            return Err(ApiError::unavailable(format!("node {name} is down")));
-        }
-        None => "is a stock Docker Engine",
-        Some(version) if crate::compat::lacks_engine_requests(version) => "runs swarmd 0.1.0",
-        Some(_) => return Ok(name),
-    };
-    Err(ApiError::unsupported(format!(
-        "node {name} {runs}, which managers cannot ask about containers; run the command there"
-    )))
+    if node.status.state == NodeState::Down {
+        return Err(ApiError::unavailable(format!("node {name} is down")));
+    }
+    if node.conditions().agent_version().is_none() {
+        return Err(ApiError::unsupported(format!(
+            "node {name} is a stock Docker Engine, which managers cannot ask about containers; run \
+             the command there"
+        )));
+    }
+    Ok(name)
 }
 
 fn node<'a>(state: &'a State, task: &Task) -> Option<&'a Arc<Node>> {

@@ -13,7 +13,6 @@
 //! every other client.
 
 pub mod change;
-mod compat;
 pub mod containers;
 mod error;
 pub mod events;

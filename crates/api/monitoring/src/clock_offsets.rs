@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use cluster_state::State;
 use leadership::clock_lead::AGREEMENT;
-use types::level::CLOCK_LEADS;
 use types::{NodeId, NodeState, Timestamp};
 use wire::swarm::v1::Problem;
 
@@ -93,22 +92,6 @@ impl ClockOffsets {
         let upper = all[all.len() / 2];
         std::cmp::min_by_key(lower, upper, |offset| offset.seconds_ahead.unsigned_abs())
     }
-}
-
-/// Describes a cluster time that is `lead` ahead of the wall clock, if the feature level is too low
-/// to record that.
-pub fn unrecorded_lead(state: &State, lead: Duration) -> Option<Problem> {
-    if lead <= OFFSET_MAX || state.feature_level() >= CLOCK_LEADS {
-        return None;
-    }
-
-    let text = format!(
-        "the cluster's time is {} ahead of its leader's clock, so ages and schedules are wrong\n\
-         hint: correct that clock, or raise the feature level to {CLOCK_LEADS}, which allows for \
-         the offset",
-        in_words(lead)
-    );
-    Some(problem(KIND, false, ("cluster", ""), &text))
 }
 
 /// Rounds a duration of over five minutes, so that a message does not change with each heartbeat.

@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use cluster_state::State;
-use control_base::crud;
 use control_base::error::ControlError;
 use types::Timestamp;
-use types::level::ALERT_FILTERS;
 use types::webhook::{Filter, Webhook};
 use wire::swarm::v1::{self as pb, Problem};
 
@@ -70,7 +68,6 @@ pub(super) fn from_request(
     if filter == Filter::default() {
         return Ok(filter);
     }
-    crud::require_level(state, ALERT_FILTERS, "--stack or --severity")?;
 
     let kind = request.channel.as_ref().map(pb::AlertChannel::kind);
     let why = if kind == Some(pb::AlertChannelKind::Heartbeat) {
@@ -98,7 +95,7 @@ mod tests {
         spec.annotations.name = "pr-7_web".into();
         spec.annotations.labels.insert(STACK_LABEL.into(), "pr-7".into());
         let cluster = Cluster {
-            feature_level: ALERT_FILTERS,
+            feature_level: types::level::NEWEST,
             ..Cluster::new(ClusterId::MIN, <_>::default())
         };
         let objects = [cluster.into(), Service::new(ServiceId::MIN, spec).into()];

@@ -13,7 +13,6 @@ use cluster_state::{Action, Draft, Record, State};
 use control_base::crud;
 use control_base::error::ControlError;
 use types::kept_logs::KeptLogs;
-use types::level::KEPT_LOGS;
 use types::naming::STACK_LABEL;
 use types::release::{MemberState, Origin, Release};
 use types::service::UpdateState;
@@ -38,7 +37,7 @@ pub fn settings(state: &State) -> KeptLogs {
 /// Changes how much is kept. Returns whether that is a change.
 ///
 /// # Errors
-/// If a value is out of range, or the feature level is too low.
+/// If a value is out of range.
 pub fn set_retention(
     draft: &mut Draft,
     request: &pb::SetLogRetentionRequest,
@@ -67,7 +66,6 @@ fn store(draft: &mut Draft, mut kept_logs: KeptLogs) -> Result<bool, ControlErro
         return Ok(false);
     };
 
-    crud::require_level(&state, KEPT_LOGS, "keeping logs")?;
     crud::run(draft, Action::Update(Cluster { kept_logs, ..Cluster::clone(cluster) }.into()))?;
     Ok(true)
 }

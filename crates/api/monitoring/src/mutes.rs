@@ -40,7 +40,6 @@ pub fn mute(
     open: &[Problem],
     now: Timestamp,
 ) -> Result<String> {
-    crud::require_level(draft.state(), types::level::MUTES, "a mute")?;
     let duration = Duration::from_secs(request.duration_secs);
     if duration.is_zero() || duration > DURATION_MAX {
         return Err(ControlError::Argument("a mute must last from one second to 7 days".into()));
@@ -94,7 +93,7 @@ mod tests {
     fn a_mute_covers_one_open_problem_at_its_severity_until_its_end() {
         let now = Timestamp::from_secs(1_000);
         let cluster = Cluster {
-            feature_level: types::level::MUTES,
+            feature_level: types::level::NEWEST,
             ..Cluster::new(ClusterId::MIN, <_>::default())
         };
         let mut draft = Draft::new(&test_state::state_with(now, [cluster.into()]), now);

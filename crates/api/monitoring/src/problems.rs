@@ -62,7 +62,7 @@ pub fn list(state: &State, managers: &Managers, wall: Timestamp) -> Vec<Problem>
     problems.extend(of_encryption(state));
     problems.retain(|problem| !reboots::is_expected(state, problem));
     problems.extend(reboots::problems(state, now));
-    problems.extend(crate::compat::secrets_with_drivers(state));
+    problems.extend(crate::secret_drivers::secrets_with_drivers(state));
     problems.extend(of_webhooks(state));
     problems.extend(of_disks(state));
     problems.extend(super::credentials::problems(state, wall));
@@ -302,7 +302,11 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
         let (what, error) = health.message.split_once(':').unwrap_or((&health.message, ""));
         let cause = if health.problem == "failed" { FailureCause::of(error) } else { None };
         let cause = cause.map(|cause| format!(": {}", cause.describe())).unwrap_or_default();
-        let text = format!("{what}{cause}\nhint: `swarmctl cluster status` shows the cause");
+        let text = if health.problem == "missing" {
+            health.message.clone()
+        } else {
+            format!("{what}{cause}\nhint: `swarmctl cluster status` shows the cause")
+        };
         problems.push(problem(
             &format!("backup-{}", health.problem),
             false,

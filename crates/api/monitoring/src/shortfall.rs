@@ -117,7 +117,7 @@ impl Slot<'_> {
                 || node.is_some_and(|node| follows(node.meta.created_at));
         };
 
-        if self.state.eviction(previous).is_some() || previous.status.is_lost_with_node() {
+        if previous.eviction.is_some() || previous.status.is_lost_with_node() {
             return false;
         }
         if previous.status.state.is_terminal() {

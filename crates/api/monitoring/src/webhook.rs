@@ -8,7 +8,6 @@ use cluster_state::{Action, Draft, Key, Kind, State};
 use control_base::crud;
 use control_base::error::ControlError;
 use types::id::WebhookId;
-use types::level::{ALERT_CHANNELS, WEBHOOK_DELIVERY};
 use types::webhook::{Channel, Webhook};
 use types::{Annotations, Entropy, Meta, SecretBytes, Timestamp};
 use wire::swarm::v1 as pb;
@@ -50,11 +49,6 @@ pub fn add(
     request: &pb::AddWebhookRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<()> {
-    crud::require_level(draft.state(), types::level::WEBHOOKS, "a webhook")?;
-    if request.is_text_only {
-        crud::require_level(draft.state(), WEBHOOK_DELIVERY, "--payload text")?;
-    }
-
     access::users::check_name(Kind::Webhook, &request.name)?;
     let delay = Duration::from_secs(request.delay_secs);
     let is_full = draft.state().webhooks().len() >= WEBHOOKS_MAX;
@@ -74,19 +68,16 @@ pub fn add(
         reported: BTreeSet::new(),
         is_text_only: request.is_text_only,
         is_failing: false,
-        channel: channel_of(draft.state(), request)?,
+        channel: channel_of(request)?,
         password: SecretBytes::new(request.password.as_bytes()),
         filter: super::filters::from_request(draft.state(), request)?,
     };
     crud::run(draft, Action::Create(webhook.into()))
 }
 
-fn channel_of(state: &State, request: &pb::AddWebhookRequest) -> Result<Channel> {
+fn channel_of(request: &pb::AddWebhookRequest) -> Result<Channel> {
     let channel = Channel::try_from(request.channel.clone().unwrap_or_default())
         .map_err(|error| ControlError::Argument(error.to_string()))?;
-    if channel != Channel::Json {
-        crud::require_level(state, ALERT_CHANNELS, "e-mail, ntfy or a heartbeat")?;
-    }
 
     let mut texts = vec![&request.password];
     if let Channel::Email(email) = &channel {
@@ -130,13 +121,10 @@ pub fn delivered(draft: &mut Draft, id: WebhookId, reported: BTreeSet<String>) -
     crud::run(draft, Action::Update(new.into()))
 }
 
-/// Records whether the deliveries to a webhook fail, if the feature level can store that.
+/// Records whether the deliveries to a webhook fail.
 pub fn set_failing(draft: &mut Draft, id: WebhookId, is_failing: bool) -> Result<()> {
-    let state = draft.state();
-    let changes = |old: &&Arc<Webhook>| {
-        old.is_failing != is_failing && state.feature_level() >= WEBHOOK_DELIVERY
-    };
-    let Some(old) = state.webhooks().get(id).filter(changes) else {
+    let stored = draft.state().webhooks().get(id);
+    let Some(old) = stored.filter(|old| old.is_failing != is_failing) else {
         return Ok(());
     };
     let new = Webhook { is_failing, ..Webhook::clone(old) };

@@ -11,7 +11,6 @@ use control_base::error::ControlError;
 use dry_run::Budget;
 use leadership::member::Member;
 use leadership::member::member_of;
-use types::level::REBOOTS;
 use types::reboot::{Options, Run, Step};
 use types::{Node, NodeId, NodeRole, Refusal, Task};
 use wire::swarm::v1 as pb;
@@ -61,7 +60,6 @@ pub(super) fn requested_nodes(
     request: &pb::RebootRequest,
     members: &[Member],
 ) -> Result<Vec<NodeId>> {
-    crud::require_level(state, REBOOTS, "rebooting nodes")?;
     if request.all != request.node_ids.is_empty() {
         return Err(ControlError::Argument("name either some nodes or all".to_owned()));
     }
@@ -121,8 +119,7 @@ pub(super) fn exclusion(
         }
         return Some(Refusal::new(
             "it runs swarmd without --allow reboot",
-            "with swarmd 0.5.0 or later, add reboot to SWARMD_ALLOW in /etc/default/swarmd on that \
-             machine, and restart swarmd",
+            "add reboot to SWARMD_ALLOW in /etc/default/swarmd on that machine, and restart swarmd",
         ));
     }
     if let Some(refusal) = node.reboot.report.kernel_refusal() {

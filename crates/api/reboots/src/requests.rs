@@ -7,7 +7,6 @@ use cluster_state::{Action, Draft, Kind, State};
 use control_base::crud;
 use control_base::error::ControlError;
 use leadership::member::Member;
-use types::level::{NEXT_KERNELS, REBOOTS};
 use types::reboot::{Report, Step, Window};
 use types::{Node, NodeId, Refusal, Timestamp};
 use wire::swarm::v1 as pb;
@@ -90,7 +89,6 @@ pub fn set_window(
     let window = if schedule.is_empty() || schedule.eq_ignore_ascii_case("off") {
         None
     } else {
-        crud::require_level(draft.state(), REBOOTS, "a reboot window")?;
         if let Err(why) = schedule.parse::<WeeklyWindow>() {
             return Err(ControlError::Argument(format!("invalid reboot window: {why}")));
         }
@@ -148,22 +146,12 @@ pub fn report_patch(draft: &mut Draft, request: &pb::ReportPatchRequest) -> Resu
 
 /// Returns whether [`report`] would change anything.
 pub fn is_news(state: &State, node: NodeId, report: &Report) -> bool {
-    state.nodes().get(node).is_some_and(|node| node.reboot.report != storable(state, report))
-}
-
-/// Returns the part of a report that the cluster's feature level can store.
-fn storable(state: &State, report: &Report) -> Report {
-    let mut report = report.clone();
-    if state.feature_level() < NEXT_KERNELS {
-        report.kernel_without_drbd.clear();
-    }
-    report
+    state.nodes().get(node).is_some_and(|node| node.reboot.report != *report)
 }
 
 /// Stores what a node reports about its machine.
 pub fn report(draft: &mut Draft, id: NodeId, report: &Report) -> Result<()> {
     let state = draft.state();
-    crud::require_level(state, REBOOTS, "a report about reboots")?;
     let texts = [&report.boot_id, &report.error, &report.kernel_without_drbd];
     if texts.iter().any(|text| text.len() > REPORT_BYTES_MAX) {
         return Err(ControlError::Argument("the report is too long".to_owned()));
@@ -181,7 +169,7 @@ pub fn report(draft: &mut Draft, id: NodeId, report: &Report) -> Result<()> {
         reboot.is_still_required = true;
     }
 
-    reboot.report = storable(state, report);
+    reboot.report = report.clone();
     crud::run(draft, Action::Update(node.into()))
 }
 

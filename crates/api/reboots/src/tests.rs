@@ -75,7 +75,7 @@ impl World {
     fn join(&mut self, number: u64) {
         let mut description =
             NodeDescription { hostname: format!("n{number}"), ..NodeDescription::default() };
-        description.engine.labels.insert(OWN_AGENT_LABEL.into(), "0.5.0".into());
+        description.engine.labels.insert(OWN_AGENT_LABEL.into(), env!("CARGO_PKG_VERSION").into());
         let mut node = test_cluster::ready_node(id(number), description);
         node.role = NodeRole::Manager;
         node.spec.desired_role = NodeRole::Manager;
@@ -532,19 +532,6 @@ fn a_node_whose_next_kernel_lacks_drbd_is_skipped() {
     world.report(1, |report| report.kernel_without_drbd = "7.1".into());
     assert_eq!(world.finish(), [2]);
     assert!(world.run().finished[0].skipped.contains("kernel 7.1 lacks DRBD 8.4"));
-}
-
-#[test]
-fn the_next_kernel_is_not_stored_below_its_level() {
-    let mut world = World::new();
-    world.change_cluster(|cluster| cluster.feature_level = types::level::NEXT_KERNELS - 1);
-    let report = Report { kernel_without_drbd: "7.1".into(), ..world.node(1).reboot.report };
-    assert!(!super::is_news(&world.cluster.state, id(1), &report));
-
-    // A real cluster never lowers its level, so its node would not have this field.
-    world.cluster.update(Node { spec_since: None, ..world.node(1) }).unwrap();
-    world.report(1, |stored| *stored = report);
-    assert_eq!(world.node(1).reboot.report.kernel_without_drbd, "");
 }
 
 #[test]

@@ -12,12 +12,10 @@ use super::stack::current_members;
 /// The number of sentences that a release stores, including those of its rollback.
 const STORED_MAX: usize = 80;
 
-/// Adds sentences to the history, if the feature level allows that.
-pub(super) fn store(state: &State, release: &mut Release, sentences: &[String]) {
-    if state.feature_level() >= types::level::ADMISSION {
-        release.consequences.extend_from_slice(sentences);
-        release.consequences.truncate(STORED_MAX);
-    }
+/// Adds sentences to the history.
+pub(super) fn store(release: &mut Release, sentences: &[String]) {
+    release.consequences.extend_from_slice(sentences);
+    release.consequences.truncate(STORED_MAX);
 }
 
 /// Stores what one step of an automatic rollback does. The step leads from `view` to `draft`, and
@@ -45,7 +43,7 @@ pub(super) fn store_undone(view: &State, draft: &Draft, old: &Release, release: 
         .iter()
         .map(|sentence| format!("in the rollback of {sentence}"))
         .collect();
-    store(view, release, &sentences);
+    store(release, &sentences);
 }
 
 /// Returns whether an automatic rollback has yet to give data back to a service. That service waits

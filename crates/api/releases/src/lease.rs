@@ -147,7 +147,7 @@ mod tests {
 
         assert!(!third.ask(leases, 1).granted);
         assert!(!Client::new(9).ask(leases, 1).granted);
-        // A client of 0.5.0 sends no ticket.
+        // A command whose first answer was lost has no ticket yet.
         second.0.ticket = 0;
         assert!(second.ask(leases, 2).granted);
 

@@ -20,6 +20,7 @@ mod lease;
 mod monitor;
 mod notes;
 mod order;
+mod previous;
 mod project_settings;
 mod reachability;
 pub mod retention;

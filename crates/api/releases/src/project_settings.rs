@@ -2,14 +2,13 @@
 
 use cluster_state::State;
 use control_base::project_settings;
-use types::level::PROJECT_SETTINGS;
 use types::project_settings::ProjectSettings;
 use types::release::{Member, MemberAction, Release};
 use wire::swarm::v1 as pb;
 
-/// Returns the checksum of a project's settings, or `None` while no release would store them.
-pub fn checksum(state: &State, stack: &str) -> Option<u32> {
-    current(state, stack).map(|settings| settings.checksum())
+/// Returns the checksum of a project's settings.
+pub fn checksum(state: &State, stack: &str) -> u32 {
+    project_settings::of(state, stack).checksum()
 }
 
 /// Returns whether a project has releases, and all of them have stored its settings.
@@ -18,17 +17,12 @@ pub fn are_in_all_releases(state: &State, stack: &str) -> bool {
     !releases.is_empty() && releases.iter().all(|release| release.settings.is_some())
 }
 
-/// Returns the settings that are in effect, or `None` below the level that stores them.
-pub(super) fn current(state: &State, stack: &str) -> Option<ProjectSettings> {
-    are_stored(state).then(|| project_settings::of(state, stack))
-}
-
 /// Returns the settings of a deploy. Every client labels the services that it deploys with them.
 pub(super) fn of_deploy(
     state: &State,
     request: &pb::StartReleaseRequest,
     members: &[Member],
-) -> Option<ProjectSettings> {
+) -> ProjectSettings {
     // A deploy can keep a service that differs from its file, so the specs that it sends decide.
     // They are the first members.
     let mut deployed: Vec<_> = members.iter().take(request.services.len()).collect();
@@ -37,14 +31,14 @@ pub(super) fn of_deploy(
     }
 
     if deployed.is_empty() {
-        return current(state, &request.stack);
+        return project_settings::of(state, &request.stack);
     }
-    are_stored(state).then(|| from_members(deployed))
+    from_members(deployed)
 }
 
 /// Returns the settings of a rollback to `target`.
-pub(super) fn of_rollback(state: &State, target: &Release) -> Option<ProjectSettings> {
-    // A release from below the level has them in the services that it has changed.
+pub(super) fn of_rollback(target: &Release) -> ProjectSettings {
+    // Stored by 0.6.0 or earlier, a release has them only in the services that it has changed.
     let from_labels = || {
         let is_changed =
             |member: &&Member| matches!(member.action, MemberAction::Create | MemberAction::Update);
@@ -54,14 +48,10 @@ pub(super) fn of_rollback(state: &State, target: &Release) -> Option<ProjectSett
         }
         from_members(deployed)
     };
-    are_stored(state).then(|| target.settings.clone().unwrap_or_else(from_labels))
+    target.settings.clone().unwrap_or_else(from_labels)
 }
 
 fn from_members(members: Vec<&Member>) -> ProjectSettings {
     let specs = members.into_iter().filter_map(|member| member.spec.as_deref());
     ProjectSettings::from_services(specs.map(|spec| &spec.annotations.labels))
-}
-
-fn are_stored(state: &State) -> bool {
-    state.feature_level() >= PROJECT_SETTINGS
 }

@@ -12,7 +12,6 @@ use control::{config, secret};
 use control_base::crud;
 use control_base::lookup::service_named;
 use types::image::{ImageKind, PRUNE_LABEL};
-use types::level::IMAGE_RETENTION;
 use types::naming::STACK_LABEL;
 use types::release::{PROJECT_FILE_LABEL, RELEASES_KEPT, VERSION_LABEL};
 use types::{Annotations, ServiceSpec, StoredImage, Timestamp};
@@ -163,9 +162,6 @@ fn delete_files(draft: &mut Draft, cutoffs: &Cutoffs<'_>, references: &Reference
 /// Notes in each pushed image which stacks have released it, while their releases still show that.
 fn record_released_images(draft: &mut Draft) -> Result<()> {
     let state = draft.state().clone();
-    if state.feature_level() < IMAGE_RETENTION {
-        return Ok(());
-    }
 
     let mut stacks_by_image = BTreeMap::<_, BTreeSet<_>>::new();
     for release in state.releases().iter() {

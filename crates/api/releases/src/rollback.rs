@@ -73,7 +73,7 @@ pub fn roll_back(
     if state.stack(stack).is_none_or(|record| record.has_release(target)) {
         release.commit.clone_from(&target.commit);
     }
-    release.settings = project_settings::of_rollback(&state, target);
+    release.settings = Some(project_settings::of_rollback(target));
     release.members = members(&state, target, release.is_confined)?;
     let is_waiting = |member: &Member| member.state == MemberState::Waiting;
     if target.id == newest.id && !undoes_command && !release.members.iter().any(is_waiting) {
@@ -149,8 +149,7 @@ fn default_target<'a>(state: &'a State, newest: &Release) -> Result<&'a Arc<Rele
     })
 }
 
-/// Returns whether a service runs something else than in its release, as after `service update` or
-/// a deploy by an older client.
+/// Returns whether a service runs something else than in its release, as after `service update`.
 fn has_drifted(state: &State, release: &Release) -> bool {
     let mut members = release.members.iter().filter(|member| !member.runs_once);
     members.any(|member| {
@@ -276,7 +275,9 @@ fn restored(
     }
 }
 
-/// Warns of files that return in plain text, such as those that 0.6.0 has decrypted unasked.
+/// Warns of files that return in plain text.
+///
+/// Stored by 0.6.0, a release may hold files that were decrypted unasked.
 fn decryption_warning(state: &State, member: &Member) -> Option<String> {
     let mut files = decrypted_files(member.spec.as_ref()?);
     if let Some(service) = service_named(state, &member.name) {

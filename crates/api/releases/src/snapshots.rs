@@ -34,9 +34,7 @@ use super::Result;
 pub(super) fn start(draft: &mut Draft, release: &Release, entropy: &mut dyn Entropy) -> Result<()> {
     let state = draft.state().clone();
     // A rollback with data keeps what it replaces anyway.
-    if state.feature_level() < types::level::LOCAL_SNAPSHOTS
-        || restore::is_with_data(&state, release)
-    {
+    if restore::is_with_data(&state, release) {
         return Ok(());
     }
 
@@ -91,9 +89,8 @@ fn node_obstacle(state: &State, node: NodeId) -> Option<String> {
     let is_supported =
         state.nodes().get(node).is_some_and(|node| node.has(Capability::LocalSnapshots));
     let name = state.node_name(node);
-    (!is_supported).then(|| {
-        format!("node {name} needs swarmd 0.5.0, and a local Docker Engine that runs as root")
-    })
+    (!is_supported)
+        .then(|| format!("node {name} needs swarmd, and a local Docker Engine that runs as root"))
 }
 
 /// Returns the snapshots that a release has taken itself.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use access::Principal;
 use admission::Review;
 use cluster_state::{Action, Draft, Key, Record, State};
-use control::image::{builds, meaning};
+use control::image::builds;
 use control::service;
 use control_base::crud;
 use control_base::error::ControlError;
@@ -14,7 +14,6 @@ use control_base::registry_login;
 use control_base::release_record::{active, close, interrupt};
 use types::git::CommitSummary;
 use types::id::ReleaseId;
-use types::level::{FORGES, RELEASES};
 use types::release::{
     Member, MemberAction, MemberState, Origin, Policy, RELEASE_BYTES_MAX, RELEASES_KEPT, Release,
     ReleaseState,
@@ -26,9 +25,9 @@ use wire::swarm::v1 as pb;
 
 use super::editor::Editor;
 use super::git::gate;
-use super::project_settings;
 use super::stack::{current_members, is_owned, new_member, services_of};
-use super::{Result, consequences, data, forward, image_of, last_good, snapshots, summary};
+use super::{Result, consequences, data, forward, last_good, snapshots, summary};
+use super::{previous, project_settings};
 
 /// The maximum length of a stack's name, a user's name and a revision.
 const TEXT_CHARS_MAX: usize = 128;
@@ -62,17 +61,15 @@ pub fn start(
     }
 
     release.revision = printable(&request.revision);
-    if let Some(commit) = &request.commit
-        && state.feature_level() >= FORGES
-    {
+    if let Some(commit) = &request.commit {
         release.commit = CommitSummary::new(&commit.subject, &commit.author);
     }
     release.policy = request.policy.unwrap_or_default().into();
     release.members = members(&state, request)?;
-    release.settings = project_settings::of_deploy(&state, request, &release.members);
+    release.settings = Some(project_settings::of_deploy(&state, request, &release.members));
     match &request.images {
         Some(images) => builds::accept(draft, stack, &images.staged)?,
-        None => refuse_foreign_builds(&state, &release)?,
+        None => previous::refuse_foreign_builds(&state, &release)?,
     }
 
     if release.number == 1 && services_of(&state, stack).next().is_some() {
@@ -94,17 +91,6 @@ pub fn start(
     Ok(started)
 }
 
-/// Keeps a client of 0.5.0 or earlier from deploying another project's build.
-fn refuse_foreign_builds(state: &State, release: &Release) -> Result<()> {
-    for spec in release.members.iter().filter_map(|member| member.spec.as_deref()) {
-        let deployed = service_named(state, &spec.annotations.name);
-        if deployed.is_none_or(|service| image_of(&service.spec) != image_of(spec)) {
-            meaning::refuse_foreign_build(state, release.stack(), spec)?;
-        }
-    }
-    Ok(())
-}
-
 /// Returns the next release of a stack, without services.
 pub(super) fn new_release(
     state: &State,
@@ -112,7 +98,6 @@ pub(super) fn new_release(
     caller: &Caller,
     entropy: &mut dyn Entropy,
 ) -> Result<Release> {
-    crud::require_level(state, RELEASES, "a release")?;
     if stack.is_empty() || printable(stack) != stack {
         let text = format!("stack: must have 1 to {TEXT_CHARS_MAX} printable characters");
         return Err(ControlError::Argument(text));
@@ -280,7 +265,7 @@ fn record_baseline(draft: &mut Draft, first: &Release, entropy: &mut dyn Entropy
         commit: CommitSummary::default(),
         origin: Origin::Baseline,
         policy: Policy::default(),
-        settings: project_settings::current(draft.state(), first.stack()),
+        settings: Some(control_base::project_settings::of(draft.state(), first.stack())),
         members: members.into_values().collect(),
         ..first.clone()
     };
@@ -332,7 +317,7 @@ fn check(state: &State, release: &mut Release, entropy: &mut dyn Entropy) -> Res
 /// A release that has been recorded.
 pub(super) struct Recorded {
     pub release: pb::Release,
-    /// The answer of the admission check. From feature level 5, the release's notes have it too.
+    /// The answer of the admission check. The release's notes have it too.
     pub consequences: Vec<String>,
     /// The part of that answer for which a Git source needs a person.
     pub losses: Vec<String>,
@@ -359,7 +344,7 @@ pub(super) fn record(
         answer.retain(|consequence| !consequence.effect.is_about_image());
     }
     let sentences = admission::sentences(&answer);
-    consequences::store(draft.state(), &mut release, &sentences);
+    consequences::store(&mut release, &sentences);
 
     let stack = release.stack().to_owned();
     let why = format!("release {} superseded it", release.number);

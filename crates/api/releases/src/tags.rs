@@ -53,8 +53,8 @@ fn move_tag(draft: &mut Draft, project: &str, from: &StoredImage, to: &StoredIma
         return builds::point_tag(draft, project, to.clone());
     }
 
-    // Below feature level 6, and for earlier clients, a build has the shared tag. It must not stay
-    // on the image that has failed.
+    // Stored by 0.5.0 or earlier, a build has the shared tag. It must not stay on the image that
+    // has failed.
     for (image, kind) in [(from, ImageKind::Untagged), (to, ImageKind::Tagged)] {
         let image = StoredImage { kind, ..image.clone() };
         crud::run(draft, Action::Update(image.into()))?;

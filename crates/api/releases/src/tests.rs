@@ -124,11 +124,6 @@ fn with_volume(mut spec: ServiceSpec, volume: &str) -> ServiceSpec {
 
 impl Shop {
     fn new() -> Self {
-        Self::at_level(cluster_object(ClusterId::MIN).feature_level)
-    }
-
-    fn at_level(feature_level: u32) -> Self {
-        let record = types::Cluster { feature_level, ..cluster_object(ClusterId::MIN) };
         let mut cluster = TestCluster::new(1, Timestamp::from_secs(1 << 30), AllStages::new);
         cluster.agents.reports_errors = true;
         cluster.agents.timing.start = SECOND;
@@ -140,7 +135,7 @@ impl Shop {
         let mut description = types::node::NodeDescription::default();
         description.engine.plugins.extend([Capability::StoredImages, Capability::Routes]);
         let node = ready_node(NodeId::MIN, description);
-        for object in [record.into(), node.into()] {
+        for object in [cluster_object(ClusterId::MIN).into(), node.into()] {
             cluster.act(Action::Create(object)).unwrap();
         }
         Self(cluster)
@@ -343,18 +338,12 @@ fn a_service_that_is_stopped_during_a_release_stays_stopped() {
 }
 
 #[test]
-fn a_release_is_refused_below_its_level_and_above_its_size() {
+fn a_release_is_refused_above_its_size() {
     let mut shop = Shop::new();
     let mut large = spec("web", "app:1");
     large.task.container_mut().unwrap().env = vec![format!("A={}", "x".repeat(400 << 10))];
     let refused = shop.send(&ADMIN, &shop.request(&[large])).unwrap_err();
     assert!(refused.to_string().contains("at most 384 KiB"), "{refused}");
-
-    let mut cluster = cluster_object(ClusterId::MIN);
-    cluster.feature_level = 3;
-    shop.0.state = test_state::state_with(Timestamp::ZERO, [cluster.into()]);
-    let refused = shop.send(&ADMIN, &shop.request(&[spec("web", "app:1")]));
-    assert!(refused.unwrap_err().to_string().contains("feature level 4"));
 }
 
 #[test]

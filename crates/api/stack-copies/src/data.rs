@@ -128,7 +128,7 @@ impl<'a> Backups<'a> {
             )),
             Some((home, backup)) => Ok(Source { volume: volume.to_owned(), home, backup }),
             None => refuse(format!(
-                "{shown} has no backup\nhint: give it x-backup and wait for the first backup, or \
+                "{shown} has no backup\nhint: run `swarmctl volume backup {volume}`, or give it \
                  `x-backup: false` if it may start empty"
             )),
         }

@@ -16,13 +16,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::{Draft, Record, State};
-use control_base::crud;
 use control_base::stacks::label_of;
 use types::access::{Owned, Stack};
 use types::copies::setting::{CRON, TIME_ZONE, TIMEOUT};
 use types::copies::{DRILL_LABEL, Drill, DrillPhase, Drills, NO_ROOM, StackCopy, Verdict};
 use types::copies::{drill_prefix, drill_stack, image_volumes_entry, is_copy};
-use types::level::STACK_COPIES;
 use types::operation::OperationKind;
 use types::task::Eviction;
 use types::{Entropy, NodeId, Operation, ServiceSpec, Timestamp};
@@ -145,7 +143,6 @@ pub fn start(
     entropy: &mut dyn Entropy,
 ) -> Result<pb::DrillStatus> {
     let state = draft.state().clone();
-    crud::require_level(&state, STACK_COPIES, "a drill")?;
     principal.require_stack(&state, parent)?;
     if services_of(&state, parent).next().is_none() {
         return refuse(format!("project {parent} has no services"));
@@ -271,7 +268,7 @@ fn interruption(state: &State, stack: &Stack, drills: &Drills) -> Option<(Verdic
         })
         .collect();
     let tasks = || stack.owned.services.iter().flat_map(|id| state.tasks().of_service(*id));
-    if tasks().any(|task| matches!(state.eviction(task), Some(Eviction::PreemptedBy(_)))) {
+    if tasks().any(|task| matches!(task.eviction.as_deref(), Some(Eviction::PreemptedBy(_)))) {
         return Some((Verdict::Skipped, "another service needed the room of the copy".to_owned()));
     }
 

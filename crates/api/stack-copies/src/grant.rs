@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use cluster_state::{Draft, State};
-use control_base::crud;
 use control_base::error::ControlError;
 use types::Entropy;
 use types::copies::PreviewGrant;
-use types::level::{STACK_COPIES, TEAM_PREVIEWS};
 use types::route::Route;
 use types::variables::check_name;
 use wire::swarm::v1 as pb;
@@ -37,10 +35,6 @@ pub fn grant(
 
     let mut warnings = Vec::new();
     if new != old {
-        crud::require_level(&state, STACK_COPIES, "a preview")?;
-        if new.allows_outbound || !new.variables.is_empty() {
-            crud::require_level(&state, TEAM_PREVIEWS, "this grant")?;
-        }
         if state.stack(name).is_some_and(|stack| stack.copy.is_some()) {
             return refuse(format!("stack {name} is itself a preview or a drill"));
         }

@@ -28,7 +28,6 @@ use control_base::stacks::{is_within, label_of};
 use types::access::Stack;
 use types::copies::setting::SERVICE;
 use types::copies::{DRILL_COMMAND_LABEL, DRILL_LABEL, DrillPhase, StackCopy, setting_in};
-use types::level::STACK_COPIES;
 use types::one_off::OneOff;
 use types::variables::Scope;
 use types::{Entropy, Service};
@@ -53,10 +52,6 @@ pub enum Subject {
 
 /// Returns the previews, and the stacks that have drills or a schedule for them.
 pub fn subjects(state: &State) -> BTreeSet<Subject> {
-    if state.feature_level() < STACK_COPIES {
-        return BTreeSet::new();
-    }
-
     let previews = state.stacks().iter().filter(|stack| stack.preview().is_some());
     let previews = previews.map(|stack| Subject::Preview(stack.name().to_owned()));
     let drills = drill::projects(state).into_iter().map(|name| Subject::Drills(name.to_owned()));

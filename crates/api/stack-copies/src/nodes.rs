@@ -46,8 +46,7 @@ pub(crate) fn choose(
         Some((name.clone(), node.id))
     };
     sources.iter().map(choose).collect::<Option<_>>().ok_or_else(|| {
-        "no node can hold the copy: it must be active, have free disk space, and run a later \
-         swarmd than 0.5.0"
+        "no node can hold the copy: it must be active, have free disk space, and run swarmd"
             .to_owned()
     })
 }

@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use access::{Principal, previews, variables};
 use cluster_state::{Draft, Record, State};
-use control_base::crud;
 use control_base::error::ControlError;
 use control_base::stacks::{is_within, label_of, owner};
 use privileges::hosts::{has_host, hosts, is_member};
@@ -22,7 +21,6 @@ use types::copies::setting::LOGIN;
 use types::copies::{PREVIEW_LABEL, PREVIEWS_MAX, Preview, StackCopy};
 use types::copies::{drill_stack, further_host, image_volumes_entry, preview_stack};
 use types::image_volume::normalized;
-use types::level::{STACK_COPIES, TEAM_PREVIEWS};
 use types::route::Route;
 use types::route::middleware::{USERS_SECRET, value_of};
 use types::variables::Scope;
@@ -50,7 +48,6 @@ pub fn open(
     entropy: &mut dyn Entropy,
 ) -> Result<pb::PreviewStatus> {
     let state = draft.state().clone();
-    crud::require_level(&state, STACK_COPIES, "a preview")?;
     principal.require_previews_of(&request.stack)?;
 
     let parent = &granted_parent(&state, &request.stack)?;
@@ -75,13 +72,7 @@ pub fn open(
 
     let host = format!("{name}.{}", parent.previews.domain);
     if request.dry_run {
-        let variables_of = if known.is_some() || state.feature_level() >= TEAM_PREVIEWS {
-            variables::project_of_preview(&state, parent.name(), &name)
-        } else if parent.previews.has_variables {
-            parent.name().to_owned()
-        } else {
-            String::new()
-        };
+        let variables_of = variables::project_of_preview(&state, parent.name(), &name);
         return Ok(pb::PreviewStatus {
             exists: known.is_some(),
             variables_of,

@@ -129,7 +129,7 @@ impl World {
         let id = NodeId::from_u128(number).unwrap();
         let mut engine = test_cluster::overlay_engine();
         engine.plugins.extend([Capability::StackCopies, Capability::Routes]);
-        engine.labels.insert(OWN_AGENT_LABEL.into(), "0.6.0".into());
+        engine.labels.insert(OWN_AGENT_LABEL.into(), env!("CARGO_PKG_VERSION").into());
         let description = NodeDescription {
             hostname: format!("n{number}"),
             engine,
@@ -167,8 +167,8 @@ impl World {
         self.cluster.leader = Stages(stages::create(&self.cluster.state, self.cluster.now));
     }
 
-    /// Takes from a node what releases after 0.5.0 have added.
-    fn downgrade(&mut self, id: NodeId) {
+    /// Takes from a node the capability to hold copies.
+    fn bar_copies(&mut self, id: NodeId) {
         self.change_node(id, |node| {
             let description = Arc::make_mut(node.description.as_mut().unwrap());
             let plugins = [Capability::OverlayNetworks, Capability::Routes];
@@ -303,5 +303,6 @@ fn target() -> Target {
         has_cluster_state: false,
         is_confirmed: true,
         is_read_only: false,
+        default_since: Timestamp::ZERO,
     }
 }

@@ -23,9 +23,6 @@ pub fn record(
     let Some(spec) = new.or(old).filter(|spec| OneOff::of(spec).is_none()) else {
         return Ok(());
     };
-    if draft.state().feature_level() < types::level::ADMISSION {
-        return Ok(());
-    }
 
     let change = ServiceChange { name: &spec.annotations.name, old, wanted: None, new };
     for claim in changed_claims(draft.state(), &change) {

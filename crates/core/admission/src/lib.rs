@@ -151,26 +151,6 @@ impl Review {
         review(&self.before, draft.state(), &self.changes(draft))
     }
 
-    /// Like [`Self::finish`], for the dry run of an earlier client, which may send its specs in a
-    /// release or as updates. Returns only the consequences that follow in both cases.
-    pub fn finish_for_unknown_author(&self, draft: &Draft) -> Vec<Consequence> {
-        let mut if_updated = Vec::new();
-        for change in self.changes(draft) {
-            let admitted = change.old.zip(change.new).map(|(old, new)| {
-                let mut sent = new.clone();
-                sent.task.clone_from(&change.wanted.unwrap_or(new).task);
-                let author = Author::of_earlier_client(old, &sent);
-                complete_spec(&self.before, old, sent, author)
-            });
-            let update = ServiceChange { new: admitted.as_ref().or(change.new), ..change };
-            if_updated.extend(review(&self.before, draft.state(), &[update]));
-        }
-
-        let mut consequences = self.finish(draft);
-        consequences.retain(|consequence| if_updated.contains(consequence));
-        consequences
-    }
-
     fn changes<'a>(&'a self, draft: &'a Draft) -> Vec<ServiceChange<'a>> {
         let mut names: BTreeSet<&str> = self.wanted.keys().map(String::as_str).collect();
         for change in &draft.changes()[self.first_change..] {

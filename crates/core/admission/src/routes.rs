@@ -2,7 +2,6 @@
 
 use cluster_state::State;
 use control_base::error::ControlError;
-use ingress_entry::eligibility::is_entry;
 use ingress_routes::{Overlap, middleware};
 use ingress_rules::auth_service::{Resolver, Scope};
 use ingress_rules::certificate_secrets::check_certificate;
@@ -10,7 +9,7 @@ use ingress_rules::{all_routes, console, route_files, server_urls};
 use types::ingress::IngressSettings;
 use types::route::Route;
 use types::service::{PortConfig, Protocol, PublishMode};
-use types::{Capability, NodeState, ServiceId, ServiceSpec};
+use types::{ServiceId, ServiceSpec};
 
 use super::{Result, invalid, traefik};
 
@@ -24,7 +23,6 @@ pub fn check(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Result
     if own.len() > ROUTES_MAX {
         return invalid(format!("a service can have {ROUTES_MAX} routes"));
     }
-    let old = id.and_then(|id| state.services().get(id));
     for (at, route) in own.iter().enumerate() {
         let address = route.address();
         let is_same = |other: &&Route| other.collides_with(route) || other.address() == address;
@@ -32,10 +30,6 @@ pub fn check(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Result
             return invalid(format!("route {address} is given twice"));
         }
         check_route(state, id, spec, route)?;
-        let mut known = old.iter().flat_map(|old| old.spec.options.routes.values());
-        if route.is_extended() && !known.any(|old| old.host == route.host && old.is_extended()) {
-            check_entry_nodes(state, &format!("route {address}"))?;
-        }
         let checked = middleware::check(route);
         checked
             .and_then(|()| route_files::check(state, spec, route))
@@ -76,29 +70,6 @@ pub(super) fn check_route(
             "route {} belongs to service {:?}\nhint: to share it, give both routes a weight",
             route.address(),
             service.spec.annotations.name
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Returns the name of an entry node whose proxy answers 503 for the hosts of extended routes.
-pub fn older_entry_node(state: &State) -> Option<String> {
-    let ingress = state.enabled_ingress()?;
-    let mut nodes = state.proxies().iter().flat_map(|p| state.nodes().get(p.id));
-    let older = nodes.find(|node| {
-        node.status.state != NodeState::Down
-            && is_entry(ingress, node)
-            && !node.has(Capability::ExtendedRoutes)
-    });
-    older.map(|node| state.node_name(node.id))
-}
-
-/// Refuses the feature named `what` if the proxy of an entry node is too old for it.
-pub fn check_entry_nodes(state: &State, what: &str) -> Result<()> {
-    match older_entry_node(state) {
-        Some(node) => Err(ControlError::Precondition(format!(
-            "{what} needs swarmd 0.4.0 on the entry node {node}\nhint: upgrade that node, or \
-             choose other entry nodes with --constraint"
         ))),
         None => Ok(()),
     }

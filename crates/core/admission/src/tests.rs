@@ -289,26 +289,6 @@ fn a_kept_mount_gets_the_backups_that_the_same_deploy_turns_on() {
 }
 
 #[test]
-fn an_earlier_client_is_limited_only_if_its_deploy_loses_newer_labels() {
-    let plain = |labels: &[(&str, &str)]| db(volume("data", labels));
-    let of_stack = |labels: &[(&str, &str)]| {
-        let mut spec = plain(labels);
-        spec.annotations.labels.insert(types::naming::STACK_LABEL.to_owned(), "shop".to_owned());
-        spec
-    };
-
-    for (current, wanted, expected) in [
-        (plain(&PROTECTED), plain(&[]), Author::FullClient),
-        (of_stack(&PROTECTED[..2]), of_stack(&[]), Author::FullClient),
-        (from_compose(of_stack(&PROTECTED)), from_compose(of_stack(&[])), Author::FullClient),
-        (from_compose(of_stack(&[])), of_stack(&[]), Author::LimitedClient),
-        (of_stack(&PROTECTED), of_stack(&[]), Author::LimitedClient),
-    ] {
-        assert_eq!(Author::of_earlier_client(&current, &wanted), expected, "{current:?}");
-    }
-}
-
-#[test]
 fn a_client_that_does_not_know_the_chosen_host_name_keeps_it() {
     let mut bare = db(volume("data", &[]));
     bare.task.networks.push(types::network::NetworkAttachmentConfig::default());
@@ -319,6 +299,29 @@ fn a_client_that_does_not_know_the_chosen_host_name_keeps_it() {
 
     bare.task.container_mut().unwrap().hostname = "main".to_owned();
     assert_eq!(admitted(&current, bare.clone(), Author::FullClient).task, bare.task);
+}
+
+#[test]
+fn with_a_target_only_an_opt_out_ends_the_backups_of_a_mounted_volume() {
+    let answer = |old: &[(&str, &str)], new: &[(&str, &str)]| {
+        let mut world = test_state::World::with_nodes(1);
+        world.create(test_state::backup_target());
+        world.create(types::Claim::new(types::ClaimId::MIN, "data", 1, test_state::node_id(1)));
+        world.deploy(db(volume("data", old)));
+        let before = world.state.clone();
+        world.deploy(db(volume("data", new)));
+
+        let (old, new) = (spec_named(&before, "db"), spec_named(&world.state, "db"));
+        let change = ServiceChange { name: "db", old, wanted: None, new };
+        sentences(&review(&before, &world.state, &[change])).join("\n")
+    };
+    let on = [(BACKUP_LABEL, "offsite")];
+    let off = [(BACKUP_LABEL, "")];
+
+    assert_eq!(answer(&on, &[]), "");
+    assert_eq!(answer(&off, &[]), "");
+    assert!(answer(&[], &off).contains("back"));
+    assert_eq!(answer(&on, &off), answer(&[], &off));
 }
 
 #[test]
@@ -338,6 +341,7 @@ fn a_retention_counts_as_shortened_unless_the_floor_of_the_target_makes_up_for_i
         has_cluster_state: false,
         is_confirmed: true,
         is_read_only: false,
+        default_since: Timestamp::ZERO,
     };
     let mut cluster = test_cluster::cluster_object(ClusterId::MIN);
     cluster.feature_level = types::level::NEWEST;

@@ -193,7 +193,7 @@ fn update_obstacle(run: &Run, service: &Arc<Service>) -> String {
 /// Returns the tasks of other services that the run has preempted.
 fn preempted(before: &State, after: &State, service: ServiceId) -> Vec<TaskId> {
     let is_preempted = |id: &TaskId| {
-        let eviction = after.tasks().get(*id).and_then(|task| after.eviction(task));
+        let eviction = after.tasks().get(*id).and_then(|task| task.eviction.as_deref());
         matches!(eviction, Some(Eviction::PreemptedBy(_)))
     };
     let has_copies = after.stacks().iter().any(|stack| stack.copy.is_some());

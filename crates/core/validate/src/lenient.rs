@@ -38,15 +38,3 @@ pub(crate) fn warn(check: &mut Check, spec: &ServiceSpec) {
         }
     }
 }
-
-/// Names the part of a spec that requires [`types::level::LENIENT_SPECS`], if there is one.
-pub fn lenient_part(spec: &ServiceSpec) -> Option<&'static str> {
-    let mut attachments = spec.attachments().iter();
-    if attachments.any(|network| !network.driver_attachment_opts.is_empty()) {
-        return Some("a driver option of a task's network");
-    }
-    let mut check = Check::default();
-    warn(&mut check, spec);
-    let what = "a variable name with white space or an unknown placement preference";
-    (!check.into_problems().is_empty()).then_some(what)
-}

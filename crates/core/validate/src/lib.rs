@@ -30,7 +30,6 @@ pub use capacity::{capacity_warnings, service_policies, unsatisfiable_policies};
 pub use cluster::{cluster, cluster_limits, config, node, secret};
 pub use counts::{Counted, Counts, counts};
 pub use image::{ImageError, parse_image};
-pub use lenient::lenient_part;
 pub use network::{network, volume};
 pub use problem::{Invalid, Problem};
 pub use refs::{service_refs, service_update};

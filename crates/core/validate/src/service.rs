@@ -115,7 +115,7 @@ pub fn service_warnings(spec: &ServiceSpec) -> Vec<Problem> {
         );
     }
 
-    // Release 0.4.0 accepts any value, so this cannot be an error.
+    // A stored service may have any value, and must stay updatable, so this is only a warning.
     if let Some(value) = spec.task.container().and_then(image_volume::unknown_value) {
         check.fail(
             "task.container.labels",
@@ -132,7 +132,7 @@ pub fn service_warnings(spec: &ServiceSpec) -> Vec<Problem> {
     check.into_problems()
 }
 
-/// Releases up to 0.5.0 store these like the labels of other tools, so this cannot be an error.
+/// A stored service may have such labels, and must stay updatable, so this is only a warning.
 fn warn_of_reserved_labels(check: &mut Check, spec: &ServiceSpec) {
     let stored = spec.annotations.labels.keys();
     for key in stored.filter_map(|key| key.strip_prefix(escaped::PREFIX)) {

@@ -4,7 +4,6 @@
 use std::net::IpAddr;
 
 use cluster_state::{Record, State};
-use types::level::STATIC_ADDRESSES;
 use types::local_network::reported_subnets;
 use types::network::{NetworkAttachmentConfig, ipv4_without_prefix};
 use types::{Network, ServiceId, ServiceSpec, Subnet, Task, static_address};
@@ -60,11 +59,6 @@ impl Request<'_> {
     }
 
     fn check(&self) -> Result<(), String> {
-        if self.view.feature_level() < STATIC_ADDRESSES {
-            return Err(format!(
-                "a static address needs feature level {STATIC_ADDRESSES}; upgrade all managers"
-            ));
-        }
         if let Some(obstacle) = static_address::obstacle(self.spec) {
             return Err(obstacle.to_owned());
         }

@@ -306,9 +306,7 @@ fn suggests_constraint_keys_and_warns_about_likely_mistakes() {
     for doubtful in [spread("rack"), spread("node.role"), spaced] {
         assert_eq!(service(&doubtful), Ok(()));
         assert_eq!(crate::service_warnings(&doubtful).len(), 1);
-        assert!(crate::lenient_part(&doubtful).is_some());
     }
-    assert_eq!(crate::lenient_part(&spread("node.id")), None);
 }
 
 #[test]
@@ -319,7 +317,6 @@ fn a_label_with_the_reserved_prefix_is_accepted_with_a_warning() {
 
         assert_eq!(service(&spec), Ok(()));
         assert_eq!(crate::service_warnings(&spec).len(), warnings, "{key}");
-        assert_eq!(crate::lenient_part(&spec), None);
     }
 }
 

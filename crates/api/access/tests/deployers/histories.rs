@@ -294,7 +294,7 @@ fn run(seed: u64, bug: Option<Bug>) -> std::result::Result<Vec<String>, String> 
 }
 
 #[test]
-fn the_histories_find_the_faults_of_release_0_3_0() {
+fn the_histories_find_the_planted_faults() {
     for (bug, words) in
         [(Bug::TrustAdmins, "has more than its rights"), (Bug::KeepRoutes, "which it has lost")]
     {

@@ -111,11 +111,7 @@ fn manifest(name: &str, content: u8) -> Manifest {
 
 impl World {
     fn new() -> Self {
-        Self::at_level(types::level::NEWEST)
-    }
-
-    fn at_level(feature_level: u32) -> Self {
-        let mut world = Self { world: test_state::World::at_level(feature_level, 0) };
+        let mut world = Self { world: test_state::World::at_level(types::level::NEWEST, 0) };
         for stack in ["shop", "blog"] {
             let user = pb::AddUserRequest {
                 name: stack.to_owned(),

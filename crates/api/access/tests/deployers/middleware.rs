@@ -280,7 +280,7 @@ fn a_placeholder_whose_https_is_private_keeps_its_routes_but_gets_no_new_one() {
     };
     let tls = "routers.r.tls=true";
 
-    // This leads to the routes that 0.4.0 stores for `127.0.0.1:443:443`.
+    // Stored by 0.4.0, `127.0.0.1:443:443` has the routes that these steps lead to.
     let mut world = World::new();
     world.serve_labels();
     world.create(&ADMIN, with_https_on(443)).unwrap();

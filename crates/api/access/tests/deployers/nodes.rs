@@ -48,7 +48,7 @@ fn a_volume_is_new_only_if_every_engine_has_said_so() {
 
 #[test]
 fn a_deployer_runs_no_command_as_a_host_process() {
-    for (version, is_allowed) in [("28.0.1", true), ("process-0.3.0", false)] {
+    for (version, is_allowed) in [("28.0.1", true), ("process-1.2.3", false)] {
         let mut world = World::new();
         add_node(&mut world, version);
         let service = world.service("shop_db");

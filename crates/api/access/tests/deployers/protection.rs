@@ -12,7 +12,7 @@ use control::service::check::Checker;
 use ingress_routes::{Matcher, Request, Target};
 use ingress_rules::auth_service;
 use types::ingress::guards::Binding;
-use types::{Capability, Node, NodeId, TaskState};
+use types::{Node, NodeId, TaskState};
 
 use super::middleware::{USER, traefik, with_labels};
 use super::*;
@@ -76,14 +76,12 @@ impl Outcome {
 
 impl World {
     /// Returns a cluster with an entry node, and the networks `proxy` and `private`.
-    fn with_entry_node(feature_level: u32) -> Self {
-        let mut world = Self::at_level(feature_level);
+    fn with_entry_node() -> Self {
+        let mut world = Self::new();
         world.serve_labels();
 
-        let mut description = types::node::NodeDescription::default();
-        description.engine.plugins.push(Capability::ExtendedRoutes);
         let mut node = Node::new(NodeId::MIN, Default::default());
-        node.description = Some(Arc::new(description));
+        node.description = Some(Arc::default());
         world.store(Action::Create(node.into()));
         let report = pb::ProxyReport { address: "127.0.0.1:2378".into(), ..Default::default() };
         world.edit(&ADMIN, |draft, _| ingress::report(draft, NodeId::MIN, report)).unwrap();
@@ -96,9 +94,20 @@ impl World {
     }
 
     fn running(specs: impl IntoIterator<Item = ServiceSpec>) -> Self {
-        let mut world = Self::with_entry_node(types::level::NEWEST);
+        let mut world = Self::with_entry_node();
         for spec in specs {
             world.launch(spec);
+        }
+        world
+    }
+
+    /// Stored by 0.4.0 or earlier, services have no bindings.
+    fn without_bindings(specs: impl IntoIterator<Item = ServiceSpec>) -> Self {
+        let mut world = Self::running(specs);
+        for stored in world.state.clone().services().iter() {
+            let mut service = Service::clone(stored);
+            service.guards.bindings.clear();
+            world.store(Action::Update(service.into()));
         }
         world
     }
@@ -111,7 +120,7 @@ impl World {
         self.run_current_spec(service.name())
     }
 
-    /// Gives a service the binding that release 0.5.0 has stored for the host `server`.
+    /// Stored by 0.5.0, the binding of the host `server` never counts as a guess.
     fn store_binding(&mut self, name: &str, login: &str) {
         let mut service = Service::clone(&self.service(name));
         let binding = Binding { service: login.into(), since: Timestamp::ZERO, is_guess: false };

@@ -160,19 +160,6 @@ fn without_a_quota_only_admins_exceed_ten_thousand_tasks_even_in_a_dry_run() {
 }
 
 #[test]
-fn a_quota_needs_its_feature_level() {
-    let mut world = World::new();
-    let mut cluster = types::Cluster::clone(world.state.cluster().unwrap());
-    cluster.feature_level = types::level::USERS;
-    world.store(Action::Update(cluster.into()));
-    refused(world.grant("shop", |r| r.quota_tasks = Some(1)), "feature level 4");
-    let mut stack = Stack::clone(world.state.stack("shop").unwrap());
-    stack.quota.tasks = 1;
-    let mut draft = Draft::new(&world.state, Timestamp::ZERO);
-    assert!(crud::run(&mut draft, Action::Update(stack.into())).is_err());
-}
-
-#[test]
 fn replicated_volumes_count_with_their_stated_sizes() {
     let mut world = world(0, 0);
     world.grant("shop", |request| request.quota_replicated_bytes = Some(3 << 30)).unwrap();

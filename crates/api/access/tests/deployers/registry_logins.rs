@@ -126,7 +126,7 @@ fn a_deployers_login_alone_does_not_replace_the_previous_spec() {
 }
 
 #[test]
-fn a_forwarded_update_has_the_login_only_for_its_registry() {
+fn an_update_from_a_masked_state_gets_the_login_only_for_its_registry() {
     for login in LOGINS {
         for (image, expected) in [("a.test/api:2", Some(login)), ("b.test/api", None)] {
             let world = with_login(login);
@@ -138,7 +138,7 @@ fn a_forwarded_update_has_the_login_only_for_its_registry() {
                 spec: Some((&spec).into()),
                 ..<_>::default()
             };
-            control::compat::restore_login(&world.state, &mut request);
+            service::restore_login(&world.state, &mut request);
             assert_eq!(registry_login::of(&service::spec(request.spec).unwrap()), expected);
         }
     }

@@ -180,10 +180,3 @@ fn an_invalid_request_changes_nothing_and_quotes_no_value() {
     }
     assert_eq!(world.state.variables().len(), 0);
 }
-
-#[test]
-fn variables_need_their_feature_level() {
-    let mut world = World::at_level(types::level::VARIABLES - 1);
-    let error = change(&mut world, &ADMIN, &setting("shop", "A", "1")).unwrap_err();
-    assert!(error.to_string().contains("needs feature level"), "{error}");
-}

@@ -8,7 +8,6 @@ use cluster_state::{Draft, State};
 use pki::expired_renewal::{self, Proof};
 use pki::rotation::{Signer, has_same_signer};
 use pki::{JoinTokens, NodeChain, RootBundle};
-use types::level::PREVIOUS_KEYS;
 use types::node::{Availability, Certificate, IssuanceState, Membership};
 use types::{Annotations, Cluster, Node, NodeId, NodeRole, NodeSpec, Timestamp, defaults};
 
@@ -201,10 +200,7 @@ pub fn renew(
     mut certificate: Certificate,
     now: Timestamp,
 ) -> Result<Arc<Node>> {
-    let state = draft.state();
-    if state.feature_level() >= PREVIOUS_KEYS
-        && let Some(node) = state.nodes().get(id)
-    {
+    if let Some(node) = draft.state().nodes().get(id) {
         certificate.previous_key = expired_renewal::held_key(&node.certificate, now);
     }
     store(draft, id, certificate)

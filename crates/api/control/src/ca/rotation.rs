@@ -7,7 +7,6 @@ use cluster_state::{Draft, State};
 use pki::external::{self, Issuer, is_same};
 use pki::rotation::{self, Goal, Phase, Signer};
 use types::cluster::{CaConfig, ExternalCa, JoinTokens, RootCa};
-use types::level::ROOT_ROTATION;
 use types::node::{IssuanceState, TlsInfo};
 use types::{Cluster, Entropy, Node, NodeId, SecretBytes, Timestamp};
 
@@ -54,14 +53,6 @@ pub fn requested_change(
     new: &mut CaConfig,
     now: Timestamp,
 ) -> Result<RootChange> {
-    if state.feature_level() < ROOT_ROTATION {
-        return Err(ControlError::Precondition(format!(
-            "a new root and external authorities need feature level {ROOT_ROTATION}, and the \
-             cluster is at {}; `swarmctl cluster status` shows what holds it back",
-            state.feature_level()
-        )));
-    }
-
     let roots = &cluster.root_ca;
     let certificate = std::mem::take(&mut new.signing_ca_cert);
     let key = std::mem::take(&mut new.signing_ca_key);

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use cluster_state::{Draft, State};
 use seal::Key;
-use types::level::SEALED_STORAGE;
 use types::{Cluster, Entropy};
 
 use crate::crud;
@@ -13,10 +12,6 @@ use crate::error::ControlError;
 /// Metadata of `UpdateCluster`: the unlock key to use if the update needs a new one. The client
 /// prints the key before it sends the request, so a lost response cannot lock the user out.
 pub const CHOSEN_KEY_METADATA: &str = "swarm-unlock-key-bin";
-
-/// Metadata of the `GetUnlockKey` response of a leader that accepts a chosen key. Leaders of 0.2.0
-/// ignore that key and generate their own.
-pub const TAKES_KEY_METADATA: &str = "swarm-takes-unlock-key";
 
 /// Replaces a key that the update has just generated with the client's key.
 /// `before` is the key from before the update.
@@ -50,13 +45,6 @@ pub(crate) fn update_unlock_key(
         return Ok(());
     }
 
-    if cluster.feature_level < SEALED_STORAGE {
-        return Err(ControlError::Unsupported(format!(
-            "spec.encryption_config.auto_lock_managers: locking managers needs feature level \
-             {SEALED_STORAGE}; `swarmctl cluster status` shows what holds it back"
-        )));
-    }
-
     let kept = if rotate { None } else { seal::unlock_key(cluster) };
     let key = kept.unwrap_or_else(|| Key::draw(entropy));
     seal::set_unlock_key(cluster, Some(&key));
@@ -74,17 +62,16 @@ mod tests {
     fn the_unlock_key_follows_autolock_and_rotation() {
         let mut cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
         let entropy = &mut SeededEntropy::new(1);
-        let mut set = |level, locked, rotate| {
-            (cluster.feature_level, cluster.spec.auto_lock_managers) = (level, locked);
+        let mut set = |locked, rotate| {
+            cluster.spec.auto_lock_managers = locked;
             let done = update_unlock_key(&mut cluster, rotate, entropy).map_err(|e| e.to_string());
             done.map(|()| seal::unlock_key(&cluster))
         };
-        assert!(set(1, true, false).unwrap_err().contains("feature level 2"));
-        assert!(set(2, false, true).unwrap_err().contains("autolock is off"));
-        let first = set(2, true, false).unwrap();
-        assert_eq!(set(2, true, false).unwrap(), first);
-        let second = set(2, true, true).unwrap();
+        assert!(set(false, true).unwrap_err().contains("autolock is off"));
+        let first = set(true, false).unwrap();
+        assert_eq!(set(true, false).unwrap(), first);
+        let second = set(true, true).unwrap();
         assert!(first.is_some() && second.is_some() && first != second);
-        assert_eq!(set(2, false, false), Ok(None));
+        assert_eq!(set(false, false), Ok(None));
     }
 }

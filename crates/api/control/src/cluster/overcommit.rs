@@ -5,7 +5,6 @@ use types::ClusterSpec;
 use types::capacity::{HIGHEST_OVERCOMMIT_LABEL, OVERCOMMIT_LABEL, Overcommit};
 
 use super::Result;
-use crate::crud;
 use crate::error::ControlError;
 
 /// Checks a changed ratio, and records the highest one so far, whatever the client has sent for it.
@@ -15,9 +14,7 @@ pub(super) fn admit(state: &State, old: &ClusterSpec, new: &mut ClusterSpec) -> 
         && old.annotations.labels.get(OVERCOMMIT_LABEL) != Some(text)
     {
         let invalid = |why| ControlError::Argument(format!("label {OVERCOMMIT_LABEL}: {why}"));
-        if text.parse::<Overcommit>().map_err(invalid)? != Overcommit::NONE {
-            crud::require_level(state, types::level::OVERCOMMIT, "--overcommit")?;
-        }
+        text.parse::<Overcommit>().map_err(invalid)?;
     }
 
     labels.remove(HIGHEST_OVERCOMMIT_LABEL);

@@ -8,6 +8,7 @@ use scheduler::explain::{Exhausted, Explanation, Nearest};
 use types::{Availability, Node, NodeState, SlotKey, Task, TaskReason, TaskState};
 
 use crate::explain::amount;
+use crate::hint::quoted;
 use crate::hint::{activate, node_argument};
 
 const JOIN: &str = "join another machine (`swarmctl join-token worker` shows how)";
@@ -177,7 +178,7 @@ fn filter_hint(task: &Task, explanation: &Explanation, nearest: &Nearest) -> Opt
             format!("install on {host} what it lacks, or take it out of the service")
         }
         Filter::RunOptions => format!(
-            "{}set up a node for these options; it needs swarmd 0.3.0 or later and a Docker Engine",
+            "{}set up a node for these options; it needs swarmd and a Docker Engine",
             join(", or ")
         ),
         Filter::Consent => format!(
@@ -251,11 +252,6 @@ fn reserve_flag(task: &Task, explanation: &Explanation) -> String {
         Some((kind, 0)) => format!("--generic-resource-rm {}", quoted(kind)),
         Some(_) => "--generic-resource-add KIND=COUNT".to_owned(),
     }
-}
-
-/// Quotes a text as one shell word.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

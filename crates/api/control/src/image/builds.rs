@@ -15,13 +15,11 @@ use std::time::Duration;
 use cluster_state::{Draft, Kind, State};
 use control_base::lookup::{image_named, image_versions};
 use types::image::{self, BUILDS_MAX, Builder, ImageKind, Manifest, ReplacedBuild};
-use types::level::{BUILD_ORIGINS, PROJECT_BUILDS};
 use types::{Entropy, StoredImage, Timestamp};
 use volume_claims::upgrades::image_of;
 use wire::swarm::v1 as pb;
 
 use super::{Result, builders, prune, record_for, write};
-use crate::crud;
 use crate::error::ControlError;
 
 /// The maximum length of a project's name and of a revision.
@@ -69,7 +67,6 @@ pub fn stage(
     entropy: &mut dyn Entropy,
 ) -> Result<String> {
     let state = draft.state().clone();
-    crud::require_level(&state, PROJECT_BUILDS, "an image that belongs to a project")?;
     source.check()?;
 
     let mut image = record_for(&state, manifest, ImageKind::Untagged, entropy)?;
@@ -82,13 +79,12 @@ pub fn stage(
         source.revision.clone_into(&mut build.revision);
     }
     build.staged_at = Some(state.time());
-    if state.feature_level() >= BUILD_ORIGINS {
-        // `compose down` deletes the other signs that a project was deployed.
-        let is_environment = builders::was_deployed(&state, source.project);
-        build.builder = if is_environment { Builder::Environment } else { source.builder };
-        source.checkout.clone_into(&mut build.checkout);
-        source.inputs.clone_into(&mut build.inputs);
-    }
+
+    // `compose down` deletes the other signs that a project was deployed.
+    let is_environment = builders::was_deployed(&state, source.project);
+    build.builder = if is_environment { Builder::Environment } else { source.builder };
+    source.checkout.clone_into(&mut build.checkout);
+    source.inputs.clone_into(&mut build.inputs);
 
     if image.builds.len() > BUILDS_MAX {
         return Err(ControlError::Precondition(format!(
@@ -188,10 +184,6 @@ pub fn point_tag(draft: &mut Draft, project: &str, mut image: StoredImage) -> Re
 
 /// Returns the builds that the tag of a project remembers when it leaves an image.
 fn replaced_with(state: &State, project: &str, image: &StoredImage) -> Vec<ReplacedBuild> {
-    if state.feature_level() < BUILD_ORIGINS {
-        return Vec::new();
-    }
-
     let is_finished = builders::has_deployed(state, project, image);
     let builds = builders::recent_builds(state, project, image).into_iter();
     let reference = image.reference();

@@ -8,16 +8,13 @@ use std::collections::BTreeSet;
 use cluster_state::State;
 use types::NodeId;
 use types::image::Blob;
-use types::level::STORED_CONTENT;
 use types::seed::{STORED_BYTES_MAX, blob_of};
 
 use super::Result;
-use crate::crud;
 use crate::error::ControlError;
 
 /// Refuses an archive before it is sent.
-pub fn check(state: &State, blob: Blob) -> Result<()> {
-    crud::require_level(state, STORED_CONTENT, "storing a large directory")?;
+pub fn check(blob: Blob) -> Result<()> {
     if blob.size_bytes <= STORED_BYTES_MAX {
         Ok(())
     } else {

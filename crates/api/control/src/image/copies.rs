@@ -6,7 +6,6 @@ use std::fmt;
 use cluster_state::State;
 use run_options::RunOptions;
 use types::image::{self, ImageKind};
-use types::level::IMAGE_PLATFORMS;
 use types::node::Platform;
 use types::{ContainerSpec, TaskSpec};
 
@@ -68,10 +67,6 @@ fn existing(state: &State) -> BTreeSet<RegistryCopy> {
 /// Returns the platforms that get copies of their own. Nodes that are down or drained count,
 /// because the registry may be gone when they return.
 fn node_platforms(state: &State) -> BTreeSet<&Platform> {
-    if state.feature_level() < IMAGE_PLATFORMS {
-        return BTreeSet::new();
-    }
-
     let nodes = state.nodes().iter().filter(|node| !node.is_witness());
     nodes.filter_map(|node| node.platform()).collect()
 }

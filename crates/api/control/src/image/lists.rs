@@ -6,13 +6,10 @@
 use std::collections::BTreeSet;
 
 use aws_lc_rs::digest::{Context, SHA256};
-use cluster_state::State;
 use types::image::{Blob, Manifest, PLATFORMS_MAX, Sha256};
-use types::level::IMAGE_PLATFORMS;
 use types::node::Platform;
 
 use super::Result;
-use crate::crud;
 use crate::error::ControlError;
 
 /// Gives a list its ID. Any other manifest stays as it is.
@@ -36,9 +33,7 @@ fn id_of(list: &Manifest) -> Blob {
 }
 
 /// Refuses a list that the cluster cannot store, or from which a node could not choose.
-pub(super) fn check(state: &State, list: &Manifest) -> Result<()> {
-    crud::require_level(state, IMAGE_PLATFORMS, "an image for several platforms")?;
-
+pub(super) fn check(list: &Manifest) -> Result<()> {
     let is_complete =
         |platform: &Platform| !platform.os.is_empty() && !platform.architecture.is_empty();
     let distinct: BTreeSet<_> = list.platforms().map(Platform::of_images).collect();
@@ -62,20 +57,4 @@ pub(super) fn check(state: &State, list: &Manifest) -> Result<()> {
 /// Returns the entries of a placement that select the nodes which can run a list.
 pub(super) fn node_platforms(list: &Manifest) -> Vec<Platform> {
     list.platforms().flat_map(|platform| platform.of_images().of_nodes()).collect()
-}
-
-/// Returns the placement for a client of 0.6.0, which knows only one platform. It has no
-/// architecture if every node can run the list.
-pub(super) fn single_platform(state: &State, list: &Manifest) -> Platform {
-    let listed: BTreeSet<_> = list.platforms().map(Platform::of_images).collect();
-    let nodes = state.nodes().iter().filter(|node| !node.is_witness());
-    let present: BTreeSet<_> =
-        nodes.filter_map(|node| node.platform()).map(Platform::of_images).collect();
-
-    let usable = listed.intersection(&present).next();
-    let mut platform = usable.or(listed.first()).cloned().unwrap_or_default();
-    if present.is_subset(&listed) {
-        platform.architecture.clear();
-    }
-    platform
 }

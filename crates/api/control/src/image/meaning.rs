@@ -123,7 +123,7 @@ impl<'a> Base<'a> {
         let since = match self {
             Self::OwnTag(image) => image.tagged_at(project),
             Self::Running(image) => Some(image.meta.created_at),
-            // Release 0.6.0 has ignored such a build, so it may be long out of date.
+            // Stored by 0.6.0, which has ignored such a build, so it may be long out of date.
             Self::Registry(changed_at) if build.builder == Builder::Unknown => Some(changed_at),
             // A push removes the tags of all projects.
             Self::SharedTag(_) | Self::Registry(_) | Self::None => None,
@@ -274,9 +274,10 @@ pub fn project_of(spec: &ServiceSpec) -> Option<&str> {
 
 /// Answers `ImageStore/Find`, except for whether the name is exposed.
 pub fn find(state: &State, request: &pb::FindImageRequest) -> Result<pb::FindImageResponse> {
-    let pb::FindImageRequest { name, project, has_build, source } = request;
+    let pb::FindImageRequest { name, project, source, .. } = request;
+    let source = source.as_ref().ok_or_else(crate::previous::outdated_client)?;
     if project.is_empty() || name.contains('@') {
-        return Ok(describe(state, image_named(state, name), pb::ImageOrigin::Shared));
+        return Ok(describe(image_named(state, name), pb::ImageOrigin::Shared));
     }
 
     let view = View::of(state, project, name);
@@ -291,23 +292,8 @@ pub fn find(state: &State, request: &pb::FindImageRequest) -> Result<pb::FindIma
     let unused = view.newer.iter().filter(|(tag, _)| Some(tag.image) != used);
     found.newer_in = unused.map(|(tag, _)| tag.project.to_owned()).collect();
 
-    match (view.passed_over(name), source) {
-        (Some(refusal), Some(_)) => found.refusal = refusal,
-        (None, Some(source)) => {
-            found.refusal = overtaken::refusal(state, &view, name, source).unwrap_or_default();
-        }
-        // A client of 0.6.0 asks with `has_build` only for the plan of a deploy. It also asks
-        // before each build, which must not fail, so it is then told that the name has no image.
-        (Some(refusal), None) if *has_build => return Err(ControlError::Precondition(refusal)),
-        (Some(_), None) => {
-            let newer_in = found.newer_in;
-            found = pb::FindImageResponse {
-                newer_in,
-                ..describe(state, None, pb::ImageOrigin::Foreign)
-            };
-        }
-        (None, None) => {}
-    }
+    let refusal = view.passed_over(name).or_else(|| overtaken::refusal(state, &view, name, source));
+    found.refusal = refusal.unwrap_or_default();
     Ok(found)
 }
 
@@ -318,25 +304,25 @@ fn describe_meaning(
 ) -> pb::FindImageResponse {
     let with_builder = |image, origin, tag: Option<Tag<'_>>| pb::FindImageResponse {
         followed_project: tag.map(|tag| tag.project.to_owned()).unwrap_or_default(),
-        ..describe(state, Some(image), origin)
+        ..describe(Some(image), origin)
     };
 
     match view.meaning() {
-        Meaning::Own(image) => describe(state, Some(image), pb::ImageOrigin::Own),
+        Meaning::Own(image) => describe(Some(image), pb::ImageOrigin::Own),
         Meaning::Shared(image) if image.is_explicit => {
-            describe(state, Some(image), pb::ImageOrigin::Shared)
+            describe(Some(image), pb::ImageOrigin::Shared)
         }
-        Meaning::Shared(image) => describe(state, Some(image), pb::ImageOrigin::Unknown),
+        Meaning::Shared(image) => describe(Some(image), pb::ImageOrigin::Unknown),
         // `compose up` builds a name that is new to its project, as long as that is not its own.
         Meaning::Followed(image) if matches!(view.base, Base::None) && !request.has_build => {
             with_builder(image, pb::ImageOrigin::Foreign, view.followed())
         }
         Meaning::Followed(image) => with_builder(image, pb::ImageOrigin::Shared, view.followed()),
         Meaning::Foreign(image) if request.has_build && is_one_of_an_environment(state, image) => {
-            describe(state, None, pb::ImageOrigin::Foreign)
+            describe(None, pb::ImageOrigin::Foreign)
         }
         Meaning::Foreign(image) => with_builder(image, pb::ImageOrigin::Foreign, view.pending()),
-        Meaning::Ambiguous => describe(state, None, pb::ImageOrigin::Foreign),
+        Meaning::Ambiguous => describe(None, pb::ImageOrigin::Foreign),
         Meaning::Nothing => pb::FindImageResponse::default(),
     }
 }
@@ -348,24 +334,19 @@ fn is_one_of_an_environment(state: &State, image: &StoredImage) -> bool {
         && image.projects().any(|project| builders::is_deployed(state, project))
 }
 
-fn describe(
-    state: &State,
-    image: Option<&Arc<StoredImage>>,
-    origin: pb::ImageOrigin,
-) -> pb::FindImageResponse {
+fn describe(image: Option<&Arc<StoredImage>>, origin: pb::ImageOrigin) -> pb::FindImageResponse {
     let mut found = pb::FindImageResponse { origin: origin.into(), ..Default::default() };
     if let Some(image) = image {
         found.reference = image.reference();
         found.released_by = image.released_by.iter().cloned().collect();
 
-        let mut platform = image.manifest.platform.clone();
         if image.manifest.is_list() {
-            platform = lists::single_platform(state, &image.manifest);
             let nodes = lists::node_platforms(&image.manifest);
             found.node_platforms = nodes.iter().map(ToString::to_string).collect();
+        } else {
+            found.os.clone_from(&image.manifest.platform.os);
+            found.architecture.clone_from(&image.manifest.platform.architecture);
         }
-        found.os = platform.os;
-        found.architecture = platform.architecture;
     }
     found
 }

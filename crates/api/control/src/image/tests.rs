@@ -37,9 +37,11 @@ fn spec(image: &str) -> ServiceSpec {
 }
 
 impl Store {
-    fn at(feature_level: u32) -> Self {
-        let cluster =
-            Cluster { feature_level, ..Cluster::new(ClusterId::MIN, ClusterSpec::default()) };
+    fn new() -> Self {
+        let cluster = Cluster {
+            feature_level: NEWEST,
+            ..Cluster::new(ClusterId::MIN, ClusterSpec::default())
+        };
         let mut draft = Draft::new(&State::default(), Timestamp::ZERO);
         crud::run(&mut draft, Action::Create(cluster.into())).unwrap();
         Self(draft, SeededEntropy::new(1))
@@ -73,7 +75,7 @@ impl Store {
 
 #[test]
 fn a_push_moves_the_name_and_keeps_only_what_runs_or_can_be_rolled_back_to() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     for version in 1..=4 {
         let reference = store.push("web:latest", version).unwrap();
         let found = image_named(store.0.state(), "docker.io/library/web").unwrap();
@@ -90,7 +92,7 @@ fn a_push_moves_the_name_and_keeps_only_what_runs_or_can_be_rolled_back_to() {
 
 #[test]
 fn an_image_in_use_can_lose_its_name_but_not_its_data() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     let reference = store.push("web:1", 1).unwrap();
     store.push("other:1", 2).unwrap();
     store.deploy(&reference).unwrap();
@@ -105,18 +107,14 @@ fn an_image_in_use_can_lose_its_name_but_not_its_data() {
 }
 
 #[test]
-fn rejects_low_feature_level_and_references_to_missing_images() {
-    let mut old = Store::at(STORED_IMAGES - 1);
-    let refused = old.push("web:1", 1).unwrap_err().to_string();
-    assert!(refused.contains("needs feature level 3"), "{refused}");
-    assert!(set_policy(&mut old.0, true).is_err());
-    let refused = old.deploy(&manifest("web:1", 1).reference()).unwrap_err();
+fn rejects_references_to_missing_images() {
+    let refused = Store::new().deploy(&manifest("web:1", 1).reference()).unwrap_err();
     assert!(refused.to_string().contains("does not store"), "{refused}");
 }
 
 #[test]
 fn a_node_may_fetch_only_the_images_of_its_tasks() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     let reference = store.push("web:1", 1).unwrap();
     store.push("other:1", 2).unwrap();
     let task = Task { node_id: Some(NodeId::MIN), ..Task::new(TaskId::MIN, spec(&reference)) };
@@ -128,7 +126,7 @@ fn a_node_may_fetch_only_the_images_of_its_tasks() {
 
 #[test]
 fn pinned_registry_images_are_copied_while_the_policy_is_on() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     let pinned = format!("redis:7@{}", blob(9).digest);
     store.deploy("redis:7").unwrap();
     set_policy(&mut store.0, true).unwrap();

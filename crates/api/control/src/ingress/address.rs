@@ -15,7 +15,6 @@ use types::ingress::Ingress;
 use types::ingress::address::{
     ADDRESSES_MAX, AddressReport, FloatingAddress, Phase, Provider, ProviderKind, Routing,
 };
-use types::level::FLOATING_ADDRESSES;
 use types::{Node, NodeSpec, Timestamp};
 use wire::swarm::v1 as pb;
 
@@ -101,7 +100,6 @@ pub fn check<'a>(state: &'a State, new: &NewAddress) -> Result<&'a Ingress> {
     let refuse = |text: String| Err(ControlError::Precondition(text));
     let address = new.address;
 
-    crud::require_level(state, FLOATING_ADDRESSES, "a floating address")?;
     let Some(ingress) = state.enabled_ingress() else {
         let text = "the ingress is disabled\nhint: `swarmctl ingress enable` turns it on";
         return refuse(text.to_owned());
@@ -228,7 +226,6 @@ pub(super) fn read_reports(state: &State, given: Vec<pb::AddressReport>) -> Vec<
     let cleaned = reports.map(|report| AddressReport {
         error: printable(&report.error),
         rival: printable(&report.rival),
-        is_drained: report.is_drained && state.feature_level() >= types::level::REBOOTS,
         ..report.clone()
     });
     cleaned.collect()

@@ -12,7 +12,6 @@ use ingress_rules::credentials;
 use types::Timestamp;
 use types::ingress::Ingress;
 use types::ingress::dns::{Provider, Zone, ZoneAccess};
-use types::level::DNS_ZONES;
 use types::route::Route;
 use wire::swarm::v1 as pb;
 
@@ -28,7 +27,6 @@ fn refuse<T>(text: String) -> Result<T> {
 }
 
 fn require_ingress(state: &State) -> Result<&Ingress> {
-    crud::require_level(state, DNS_ZONES, "a DNS zone")?;
     match state.enabled_ingress() {
         Some(ingress) => Ok(ingress),
         None => refuse("DNS zones need the ingress\nhint: run `swarmctl ingress enable`".into()),

@@ -25,8 +25,6 @@ pub fn set(
     disconnected: &BTreeSet<NodeId>,
 ) -> Result<pb::SetMaintenanceResponse> {
     let state = draft.state();
-    crud::require_level(state, types::level::SITES, "maintenance")?;
-
     let stack = &request.stack;
     let Some(old) = state.enabled_ingress() else {
         return Err(ControlError::Precondition("the ingress is disabled".to_owned()));

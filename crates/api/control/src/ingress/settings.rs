@@ -3,10 +3,8 @@
 use admission::{routes, traefik};
 use cluster_state::{Action, Draft, State};
 use ingress_routes::network;
-use ingress_rules::traefik_specs::has_traefik_labels;
 use ingress_rules::{certificates, credentials};
 use types::ingress::{Attempts, Ingress, IngressSettings};
-use types::level::{DNS_ZONES, INGRESS, MIDDLEWARE};
 use types::service::Protocol;
 use types::{Entropy, IngressId, Meta, SecretBytes, ServiceSpec};
 
@@ -90,25 +88,14 @@ pub fn enable(
     settings: IngressSettings,
     entropy: &mut dyn Entropy,
 ) -> Result<()> {
-    let had_labels = has_traefik_labels(draft.state());
-    let begins_labels = settings.has_traefik_labels && !had_labels;
-    if begins_labels {
-        crud::require_level(draft.state(), MIDDLEWARE, "--traefik-labels")?;
-    }
-
     store(draft, settings, entropy)?;
-    if begins_labels {
-        routes::check_entry_nodes(draft.state(), "--traefik-labels")?;
-    }
     traefik::follow_all(draft)
 }
 
 fn store(draft: &mut Draft, settings: IngressSettings, entropy: &mut dyn Entropy) -> Result<()> {
     let state = draft.state().clone();
-    crud::require_level(&state, INGRESS, "the ingress")?;
     check_settings(&state, &settings)?;
     if !settings.acme_eab_secret.is_empty() {
-        crud::require_level(&state, DNS_ZONES, "external account binding")?;
         credentials::reserve(draft, &settings.acme_eab_secret)?;
     }
 
@@ -148,15 +135,6 @@ fn is_same_account(old: &IngressSettings, new: &IngressSettings) -> bool {
     old.acme_directory == new.acme_directory
         && old.acme_email == new.acme_email
         && (new.acme_eab_key_id.is_empty() || new.acme_eab_key_id == old.acme_eab_key_id)
-}
-
-/// Copies the stored external account binding into the settings of a client that knows none.
-pub fn keep_external_account(state: &State, settings: &mut IngressSettings) {
-    let old = state.ingress().map(|ingress| &ingress.settings);
-    if let Some(old) = old.filter(|old| old.acme_directory == settings.acme_directory) {
-        settings.acme_eab_key_id.clone_from(&old.acme_eab_key_id);
-        settings.acme_eab_secret.clone_from(&old.acme_eab_secret);
-    }
 }
 
 /// Disables the ingress. Its settings and certificates stay.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use admission::routes;
-use admission::routes::older_entry_node;
 use admission::traefik;
 use autoscale::{ResponseCounts, RouteResponses};
 use cluster_state::State;
@@ -302,7 +301,6 @@ pub fn routes(
     let of_host = |host: &str| hosts.status(host);
 
     let resolver = Resolver::new(state);
-    let older = older_entry_node(state);
     let all = all_routes(state).map(|(service, route)| {
         let mut status = of_host(&route.host);
         if let Some(text) = routes::bypass_problem(&service.spec, route) {
@@ -311,9 +309,7 @@ pub fn routes(
         if let Err(text) = route_files::check(state, &service.spec, route) {
             status.problem = text;
         }
-        let outdated = older.as_ref().filter(|_| route.is_extended());
-        let outdated = outdated.map(|node| format!("entry node {node} needs swarmd 0.4.0 for it"));
-        if let Some(text) = routes::problem(&resolver, Scope::of(service), route).or(outdated) {
+        if let Some(text) = routes::problem(&resolver, Scope::of(service), route) {
             status.problem = text;
         }
 

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Key, Record, State};
-use types::level::ATTACHMENTS;
 use types::naming::task_name;
 use types::network::ipv4_without_prefix;
 use types::{Attachment, Entropy, Network, NodeId, ServiceSpec, Task, TaskId, TaskState};
@@ -39,11 +38,11 @@ pub fn find<'a>(state: &'a State, wanted: &str) -> Result<Option<&'a Arc<Network
     let Some(network) = state.attached_network(wanted).or(by_unique_prefix) else {
         return Ok(None);
     };
-    check_network(state, network)?;
+    check_network(network)?;
     Ok(Some(network))
 }
 
-fn check_network(state: &State, network: &Network) -> Result<()> {
+fn check_network(network: &Network) -> Result<()> {
     if !network.spec.attachable {
         // This is dockerd's wording, which scripts match.
         let text = format!("network {} not manually attachable", network.name());
@@ -56,8 +55,7 @@ fn check_network(state: &State, network: &Network) -> Result<()> {
             network.name()
         )));
     }
-    let what = format!("a container on network {}", network.name());
-    crud::require_level(state, ATTACHMENTS, &what)
+    Ok(())
 }
 
 fn check(wanted: &Attachment) -> Result<()> {
@@ -96,7 +94,7 @@ pub fn attach(
     check(wanted)?;
     let state = draft.state();
     crud::find(state.nodes(), &node.to_string())?;
-    check_network(state, crud::find(state.networks(), &wanted.network.to_string())?)?;
+    check_network(crud::find(state.networks(), &wanted.network.to_string())?)?;
 
     let is_same = |existing: &Attachment| {
         existing.container == wanted.container && existing.network == wanted.network
@@ -175,18 +173,14 @@ pub(crate) fn in_use(state: &State, network: &Network, task: &Task) -> ControlEr
 mod tests {
     use cluster_state::Object;
     use types::entropy::SeededEntropy;
-    use types::{
-        Annotations, Cluster, ClusterId, ClusterSpec, NetworkId, NetworkSpec, Node, NodeSpec,
-        Timestamp,
-    };
+    use types::{Annotations, ClusterId, NetworkId, NetworkSpec, Node, NodeSpec, Timestamp};
 
     use super::*;
 
     const NODES: [NodeId; 2] = [NodeId::MIN, NodeId::MAX];
 
-    fn draft(feature_level: u32, attachable: bool) -> Draft {
-        let cluster =
-            Cluster { feature_level, ..Cluster::new(ClusterId::MIN, ClusterSpec::default()) };
+    fn draft(attachable: bool) -> Draft {
+        let cluster = test_cluster::cluster_object(ClusterId::MIN);
         let network = Network {
             id: NetworkId::MAX,
             meta: types::Meta::default(),
@@ -212,7 +206,7 @@ mod tests {
 
     #[test]
     fn only_the_owning_node_and_latest_endpoint_detach_a_container() {
-        let (mut draft, entropy) = (draft(2, true), &mut SeededEntropy::new(1));
+        let (mut draft, entropy) = (draft(true), &mut SeededEntropy::new(1));
         let first = attach(&mut draft, NODES[0], &wanted(1, 1), entropy).unwrap();
         let again = attach(&mut draft, NODES[0], &wanted(1, 2), entropy).unwrap();
         let foreign = attach(&mut draft, NODES[1], &wanted(1, 2), entropy).unwrap();
@@ -225,15 +219,14 @@ mod tests {
     }
 
     #[test]
-    fn attach_checks_the_network_the_feature_level_and_limits() {
+    fn attach_checks_the_network_and_limits() {
         let entropy = &mut SeededEntropy::new(1);
         let mut refusal = |draft: &mut Draft, wanted: &Attachment| {
             let refused = attach(draft, NODES[0], wanted, entropy).err();
             refused.map(|why| why.to_string()).unwrap_or_default()
         };
-        assert!(refusal(&mut draft(2, false), &wanted(1, 1)).contains("not manually attachable"));
-        assert!(refusal(&mut draft(1, true), &wanted(1, 1)).contains("feature level 2"));
-        let mut draft = draft(2, true);
+        assert!(refusal(&mut draft(false), &wanted(1, 1)).contains("not manually attachable"));
+        let mut draft = draft(true);
         let bad: [fn(&mut Attachment); 4] = [
             |a| a.container = "web".into(),
             |a| a.name.clear(),

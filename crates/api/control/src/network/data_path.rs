@@ -17,7 +17,6 @@ use types::data_path::{
     DataPath, DataPathReport, LINKS_MAX, Links, PublicKey, REQUIREMENTS, TrafficEncryption, Tunnel,
     TunnelReport, wireguard_port,
 };
-use types::level::DATA_PATHS;
 use types::port_scope::Bind;
 use types::service::Protocol;
 use types::{Cluster, Node, NodeId, NodeState, Timestamp};
@@ -72,10 +71,8 @@ pub fn is_disconnected(node: &Node) -> bool {
     node.carries_networks() && !matches!(node.status.state, NodeState::Ready | NodeState::Down)
 }
 
-/// Rejects `what`, a feature that needs WireGuard, if the feature level is too low or a service
-/// publishes WireGuard's port.
+/// Rejects `what`, a feature that needs WireGuard, if a service publishes WireGuard's port.
 pub(crate) fn check_available(state: &State, what: &str) -> Result<()> {
-    crud::require_level(state, DATA_PATHS, what)?;
     let port = u32::from(wireguard_port(data_path_port(state)));
     match state.services_publishing(Protocol::Udp, port..=port).next() {
         None => Ok(()),
@@ -90,7 +87,7 @@ pub(crate) fn check_available(state: &State, what: &str) -> Result<()> {
 /// starts a key rotation if the node's key is too old.
 ///
 /// # Errors
-/// If the address or the key cannot be the node's, or the feature level is too low.
+/// If the address or the key cannot be the node's.
 pub fn report(
     draft: &mut Draft,
     node: NodeId,
@@ -106,12 +103,9 @@ pub fn report(
 
     let tunnel =
         report.tunnel.as_ref().map(|reported| updated_tunnel(&state, known, reported, now));
-    // Nodes report their interfaces and addresses at any feature level. If the level is too low to
-    // store those, ignore them instead of rejecting the report.
-    let links = if state.feature_level() >= DATA_PATHS { report.links.as_ref() } else { None };
     let data_path = DataPath {
         addr: report.addr,
-        links: links.map(bounded).map(Box::new),
+        links: report.links.as_ref().map(bounded).map(Box::new),
         must_encrypt: must_encrypt(&state),
         tunnel: tunnel.transpose()?.map(Box::new),
     };
@@ -123,7 +117,6 @@ pub fn report(
     });
 
     if data_path != known.data_path {
-        crud::require_level(&state, DATA_PATHS, "a data path address")?;
         let node = Node { data_path, ..Node::clone(known) };
         crud::update(draft, node, State::nodes)?;
     }
@@ -170,7 +163,7 @@ fn updated_tunnel(
     // other key may be an old one: a daemon that restarts before it uses its proposed key reports
     // its previous key again. Such a key gets the previous generation, so it is rotated.
     // A node that is admitted after a restore has no stored key either, and its key may be of any
-    // age. Below the level that counts recoveries, only its proposal of a key reveals it.
+    // age.
     let is_first = stored.is_none() && report.next_key.is_none() && state.recoveries() == 0;
     let is_new = is_first || report.next_key == Some(key);
     let current_generation = cluster.traffic_key_generation;

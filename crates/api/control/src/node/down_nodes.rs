@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use cluster_state::{Action, Draft, Kind, State};
 use orchestrator::{Absence, absence};
-use types::level::DOWN_NODE_REMOVAL;
 use types::node::Availability;
 use types::{Cluster, Node, NodeId, NodeRole, NodeState, Task, Timestamp};
 
@@ -32,7 +31,6 @@ pub fn set_limit(draft: &mut Draft, limit: Duration) -> Result<bool> {
         return Ok(false);
     }
 
-    crud::require_level(&state, DOWN_NODE_REMOVAL, "removing nodes automatically")?;
     if remove_down_nodes_after.is_some_and(|limit| limit < LIMIT_MIN) {
         let text = "the time must be at least 1m, or 0 to keep all nodes";
         return Err(ControlError::Precondition(text.to_owned()));
@@ -53,6 +51,8 @@ pub fn is_expired(state: &State, node: &Node, now: Timestamp) -> bool {
     // Going down changes the record, so the node has been down at least since its last change.
     limit(state).is_some_and(|limit| now.since(node.meta.updated_at) >= limit)
         && node.status.state == NodeState::Down
+        // Its machine is up. Once it learned of its removal, it would stop its containers.
+        && !node.status.message.starts_with(types::message::NEEDS_UPGRADE)
         && node.role == NodeRole::Worker
         && node.spec.desired_role == NodeRole::Worker
         // A drained or paused node is under maintenance.
@@ -147,7 +147,7 @@ mod tests {
     /// A worker that went down at hour 0 and has no volumes, in a cluster that waits two hours.
     fn state(edit: impl FnOnce(&mut Cluster, &mut Node, &mut Vec<Object>)) -> State {
         let mut cluster = Cluster::new(ClusterId::from_u128(1).unwrap(), ClusterSpec::default());
-        cluster.feature_level = DOWN_NODE_REMOVAL;
+        cluster.feature_level = types::level::NEWEST;
         cluster.remove_down_nodes_after = Some(2 * HOUR);
         let mut node = Node::new(id(), NodeSpec::default());
         node.status.state = NodeState::Down;
@@ -171,8 +171,7 @@ mod tests {
 
     #[test]
     fn a_global_task_does_not_keep_its_node() {
-        let state = state(|cluster, _, others| {
-            cluster.feature_level = types::level::ABSENT_TASKS;
+        let state = state(|_, _, others| {
             let spec = ServiceSpec { mode: types::ServiceMode::Global, ..ServiceSpec::default() };
             let service = types::Service::new(types::ServiceId::MIN, spec);
             let mut task = Task::new(TaskId::MIN, service.spec.clone());
@@ -199,9 +198,10 @@ mod tests {
     #[test]
     fn managers_and_nodes_with_data_work_or_maintenance_are_kept() {
         type Edit = fn(&mut Cluster, &mut Node, &mut Vec<Object>);
-        let edits: [Edit; 8] = [
+        let edits: [Edit; 9] = [
             |cluster, _, _| cluster.remove_down_nodes_after = None,
             |_, node, _| node.status.state = NodeState::Disconnected,
+            |_, node, _| node.status.message = types::message::NEEDS_UPGRADE.to_owned(),
             |_, node, _| node.role = NodeRole::Manager,
             |_, node, _| node.spec.desired_role = NodeRole::Manager,
             |_, node, _| node.spec.availability = Availability::Drain,

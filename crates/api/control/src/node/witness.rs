@@ -1,8 +1,8 @@
 //! Admits witnesses, and keeps them what they are. See `design/witness.md`.
 
 use cluster_state::State;
-use types::witness::{LABEL, LEVEL_TOO_LOW, is_marked};
-use types::{Availability, Node, NodeId, NodeRole, NodeSpec, level};
+use types::witness::{LABEL, is_marked};
+use types::{Availability, Node, NodeId, NodeRole, NodeSpec};
 
 use super::Result;
 use crate::error::ControlError;
@@ -11,16 +11,8 @@ fn refuse(text: impl Into<String>) -> Result<()> {
     Err(ControlError::Precondition(text.into()))
 }
 
-/// Returns whether the cluster's feature level allows witnesses.
-pub fn is_supported(state: &State) -> bool {
-    state.feature_level() >= level::WITNESSES
-}
-
 /// Checks that a machine whose token gives it `role` may join as a witness.
-pub fn check_join(state: &State, role: NodeRole) -> Result<()> {
-    if !is_supported(state) {
-        return refuse(LEVEL_TOO_LOW);
-    }
+pub fn check_join(role: NodeRole) -> Result<()> {
     if role != NodeRole::Manager {
         return refuse("a witness is a manager; join it with the manager token");
     }
@@ -75,11 +67,5 @@ mod tests {
         assert!(check_update(&witness, &unmarked).is_err());
         assert!(check_update(&witness, &paused).is_err());
         assert!(check_update(&witness, &labelled).is_ok());
-    }
-
-    #[test]
-    fn a_cluster_below_the_level_refuses_a_witness() {
-        let refused = check_join(&State::default(), NodeRole::Manager).unwrap_err();
-        assert!(refused.to_string().contains("feature level 6"), "{refused}");
     }
 }

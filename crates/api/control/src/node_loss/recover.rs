@@ -10,7 +10,6 @@
 use cluster_state::{Action, Draft, Key, Kind, State, Step};
 use types::claim::INVENTORY_NAMES_MAX;
 use types::data_history::DataHistory;
-use types::level::BACKUPS;
 use types::{Claim, Entropy, Node, NodeId, NodeState, OperationId, Timestamp};
 use volume_operations::{
     Copies, GROUP_VOLUMES_MAX, GroupState, HeldCopy, LastBackup, Obstacle, Recovery, RecoveryGroup,
@@ -238,7 +237,6 @@ fn pin(
 
 /// Validates a request, and returns the operator's choices.
 fn validate(state: &State, request: &pb::RecoveryRequest) -> Result<Recovery> {
-    crud::require_level(state, BACKUPS, "recovering a node")?;
     if request.volumes.len() > GROUP_VOLUMES_MAX
         || request.found_backups.len() > INVENTORY_NAMES_MAX
     {
@@ -381,14 +379,14 @@ fn describe_obstacle(state: &State, recovery: &Recovery, obstacle: &Obstacle) ->
         ),
         Obstacle::Constraint { service, constraint, node } => {
             let name = state.node_name(*node);
-            let quoted = constraint.replace('\'', "'\\''");
+            let quoted = hint::quoted(constraint);
             (
                 format!(
                     "node {name} does not satisfy constraint {constraint:?} of service {service}"
                 ),
                 format!(
                     "label a node, or run `swarmctl service update --detach --constraint-rm \
-                     '{quoted}' {service}`, and recover again"
+                     {quoted} {service}`, and recover again"
                 ),
             )
         }

@@ -49,8 +49,6 @@ pub struct Checker {
     principal: Principal,
     disconnected_nodes: BTreeSet<NodeId>,
     review: Review,
-    /// Whether the client has said that it can express every setting.
-    is_full_client: bool,
     answer: pb::CheckChangesResponse,
 }
 
@@ -60,7 +58,6 @@ impl Checker {
         let draft = Draft::new(state, now);
         Self {
             review: Review::begin(&draft),
-            is_full_client: true,
             initial: state.clone(),
             draft,
             entropy: SeededEntropy::new(now.0),
@@ -86,32 +83,6 @@ impl Checker {
     #[must_use]
     pub fn with_disconnected_nodes(self, disconnected_nodes: BTreeSet<NodeId>) -> Self {
         Self { disconnected_nodes, ..self }
-    }
-
-    /// Sets whether the client has said that it can express every setting.
-    #[must_use]
-    pub fn with_full_client(self, is_full_client: bool) -> Self {
-        Self { is_full_client, ..self }
-    }
-
-    /// Starts from the objects that a client has listed, for managers that cannot run the check.
-    /// Objects that this version cannot read are skipped.
-    pub fn with_listed(listed: ListedObjects, now: Timestamp) -> Self {
-        let mut checker = Self::new(&State::default(), now);
-        checker.load(listed.nodes, State::nodes);
-        checker.load(listed.networks, State::networks);
-        checker.load(listed.services, State::services);
-        checker
-    }
-
-    fn load<A, T>(&mut self, listed: Vec<A>, table: fn(&State) -> &Table<T>)
-    where
-        T: Record + TryFrom<A>,
-        cluster_state::Object: From<T>,
-    {
-        for row in listed.into_iter().filter_map(|row| T::try_from(row).ok()) {
-            let _left_out = crud::create(&mut self.draft, row, table);
-        }
     }
 
     /// Tries the next change.
@@ -213,11 +184,7 @@ impl Checker {
     }
 
     fn report_consequences(&mut self) {
-        let consequences = if self.is_full_client {
-            self.review.finish(&self.draft)
-        } else {
-            self.review.finish_for_unknown_author(&self.draft)
-        };
+        let consequences = self.review.finish(&self.draft);
         self.answer.warnings.extend(admission::sentences(&consequences));
     }
 
@@ -323,17 +290,6 @@ impl Checker {
         }
         Ok(())
     }
-}
-
-/// The objects that a client has listed.
-#[derive(Debug, Default)]
-pub struct ListedObjects {
-    /// All nodes.
-    pub nodes: Vec<api::Node>,
-    /// All networks.
-    pub networks: Vec<api::Network>,
-    /// All services.
-    pub services: Vec<api::Service>,
 }
 
 fn push_message(messages: &mut Vec<String>, subject: &str, text: &str) {

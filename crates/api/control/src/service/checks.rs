@@ -1,13 +1,9 @@
 //! The checks that a spec passes before it is stored. `storing` runs them.
 
 use cluster_state::State;
-use constraint::affinity;
-use types::level::{SPREAD_OVER_NODES, STANDALONE_CONTAINERS};
-use types::task::PlacementPreference::Spread;
 use types::{Service, ServiceSpec};
 
 use super::{Result, required_snapshot, scaling};
-use crate::crud;
 use crate::error::ControlError;
 use crate::volume::{self, CheckMode};
 
@@ -18,8 +14,6 @@ pub(super) enum Check {
     Counts,
     /// Each field has a valid value.
     Fields,
-    /// Every manager understands the settings.
-    Level,
     /// The name and the mode stay the same.
     Immutable,
     /// Its secrets, configs and networks exist, and its ports and addresses are free.
@@ -42,10 +36,9 @@ pub(super) enum Check {
 
 impl Check {
     /// All checks, in the order in which they run. Later ones assume that the fields are valid.
-    pub(super) const ALL: [Self; 12] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::Counts,
         Self::Fields,
-        Self::Level,
         Self::Immutable,
         Self::References,
         Self::Volumes,
@@ -69,7 +62,6 @@ impl Check {
         match (self, old) {
             (Self::Counts, _) => Ok(validate::counts(spec, old.map(|old| &*old.spec))?),
             (Self::Fields, _) => Ok(validate::service(spec)?),
-            (Self::Level, _) => check_level(state, spec),
             (Self::References, _) => Ok(validate::service_refs(state, id, spec)?),
             (Self::Volumes, _) => volume::check(state, old, spec, mode),
             (Self::Image, _) => crate::image::check(state, spec),
@@ -85,39 +77,4 @@ impl Check {
             (Self::Immutable | Self::VolumeSize, None) => Ok(()),
         }
     }
-}
-
-/// Rejects settings that an older manager would misinterpret if it became the leader.
-fn check_level(state: &State, spec: &ServiceSpec) -> Result<()> {
-    if let Some(what) = validate::lenient_part(spec) {
-        crud::require_level(state, types::level::LENIENT_SPECS, what)?;
-    }
-
-    let generic = spec.task.reservations().map_or(&[][..], |r| &r.generic);
-    if types::resources::required_by_kind(generic).len() < generic.len() {
-        let what = "reserving a kind of generic resource twice";
-        crud::require_level(state, types::level::REPEATED_RESOURCES, what)?;
-    }
-
-    let mut affinities =
-        spec.options.affinities.iter().filter_map(|text| affinity::parse(text).ok());
-    if affinities.any(|affinity| matches!(affinity.key(), affinity::Key::ContainerLabel(_))) {
-        let what = "an affinity to labels of containers";
-        crud::require_level(state, STANDALONE_CONTAINERS, what)?;
-    }
-
-    let mut preferences = spec.task.placement.iter().flat_map(|p| &p.preferences);
-    if preferences.any(|Spread { descriptor }| !descriptor.to_lowercase().contains(".labels.")) {
-        crud::require_level(state, SPREAD_OVER_NODES, "spreading over nodes")?;
-    }
-
-    if types::shared_network::Role::of(spec).is_some() {
-        let what = "a shared network namespace";
-        crud::require_level(state, types::level::SHARED_NETWORKS, what)?;
-    }
-
-    for (level, feature) in types::settings::required_levels(spec) {
-        crud::require_level(state, level, feature)?;
-    }
-    Ok(())
 }

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_state::State;
-use types::level::ONE_OFFS;
 use types::one_off::{LEASE, OneOff};
 use types::{Service, ServiceId};
 
@@ -29,10 +28,6 @@ impl Leases {
     /// Returns the services to remove.
     pub fn expired(&mut self, state: &State, now: Duration) -> Vec<ServiceId> {
         let known = std::mem::take(&mut self.0);
-        // Below this level, the label may be a user's own.
-        if state.feature_level() < ONE_OFFS {
-            return Vec::new();
-        }
         for service in state.services().iter() {
             // `None` starts a whole lease now, so that of an auto-removed service runs from its
             // end.
@@ -58,7 +53,7 @@ fn has_ended(state: &State, service: &Service) -> bool {
 mod tests {
     use cluster_state::Object;
     use types::one_off::LABEL;
-    use types::{Annotations, Cluster, ClusterId, ServiceMode, ServiceSpec, Task, TaskId};
+    use types::{Annotations, ClusterId, ServiceMode, ServiceSpec, Task, TaskId};
     use types::{TaskState, Timestamp};
 
     use super::*;
@@ -67,7 +62,7 @@ mod tests {
     const ID: ServiceId = ServiceId::MIN;
     const JOB: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
 
-    fn state(level: u32, mode: ServiceMode, kind: OneOff, task_state: TaskState) -> State {
+    fn state(mode: ServiceMode, kind: OneOff, task_state: TaskState) -> State {
         let mut spec = ServiceSpec {
             annotations: Annotations::named("shop_web-run-1"),
             mode,
@@ -79,15 +74,14 @@ mod tests {
         let mut task = Task::new(TaskId::MIN, service.spec.clone());
         (task.service_id, task.spec_version) = (Some(ID), Some(service.spec_version));
         task.status.state = task_state;
-        let cluster =
-            Cluster { feature_level: level, ..Cluster::new(ClusterId::MIN, <_>::default()) };
+        let cluster = test_cluster::cluster_object(ClusterId::MIN);
         let objects: [Object; 3] = [cluster.into(), service.into(), task.into()];
         state_with(Timestamp::ZERO, objects)
     }
 
     #[test]
     fn an_attached_service_lives_for_one_lease_after_its_last_renewal() {
-        let state = state(ONE_OFFS, JOB, OneOff::Attached, TaskState::Running);
+        let state = state(JOB, OneOff::Attached, TaskState::Running);
         let mut leases = Leases::default();
         // However late a new leader first sees the service, its client gets a whole lease.
         assert_eq!(leases.expired(&state, 9 * LEASE), []);
@@ -100,8 +94,8 @@ mod tests {
 
     #[test]
     fn a_detached_service_is_removed_only_after_its_task_has_ended() {
-        let running = state(ONE_OFFS, JOB, OneOff::AutoRemove, TaskState::Running);
-        let ended = state(ONE_OFFS, JOB, OneOff::AutoRemove, TaskState::Failed);
+        let running = state(JOB, OneOff::AutoRemove, TaskState::Running);
+        let ended = state(JOB, OneOff::AutoRemove, TaskState::Failed);
         let mut leases = Leases::default();
         assert_eq!(leases.expired(&running, LEASE), []);
         assert_eq!(leases.expired(&running, 5 * LEASE), []);
@@ -112,12 +106,8 @@ mod tests {
     #[test]
     fn other_services_have_no_lease() {
         let replicated = ServiceMode::Replicated { replicas: 1 };
-        for (level, mode, kind) in [
-            (ONE_OFFS, JOB, OneOff::Kept),
-            (ONE_OFFS, replicated, OneOff::Attached),
-            (ONE_OFFS - 1, JOB, OneOff::Attached),
-        ] {
-            let state = state(level, mode, kind, TaskState::Complete);
+        for (mode, kind) in [(JOB, OneOff::Kept), (replicated, OneOff::Attached)] {
+            let state = state(mode, kind, TaskState::Complete);
             let mut leases = Leases::default();
             leases.renew(ID, Duration::ZERO);
             assert_eq!(leases.expired(&state, 5 * LEASE), [], "{kind:?}");

@@ -58,7 +58,6 @@ impl<'a> Entrance<'a> {
                 check,
                 Check::Counts
                     | Check::Fields
-                    | Check::Level
                     | Check::Immutable
                     | Check::Image
                     | Check::Scaling
@@ -224,7 +223,6 @@ pub(super) fn replace(
     traefik::refresh(&before, &mut service);
     task_routes::remember(&before, &mut service);
     let updated = crud::update(draft, service, State::services)?;
-    task_routes::write_into_tasks(draft, &before, &updated)?;
     follow(draft, &before, updated.id)?;
     Ok(updated)
 }

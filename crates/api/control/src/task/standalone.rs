@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Object, Record, State};
 use constraint::affinity::REPLACED_LABEL;
-use types::level::STANDALONE_CONTAINERS;
 use types::{Annotations, Entropy, Labels, ServiceSpec, Task, TaskId};
 use wire::swarm::v1 as pb;
 
@@ -31,7 +30,6 @@ pub fn place(
     request: pb::PlaceContainerRequest,
     entropy: &mut dyn Entropy,
 ) -> Result<TaskId> {
-    crud::require_level(draft.state(), STANDALONE_CONTAINERS, "placing containers")?;
     check_name(draft.state(), &request.name)?;
 
     let spec: ServiceSpec = crud::spec(request.spec)?;
@@ -119,13 +117,13 @@ fn mark_replaced(task: &Task) -> Task {
 mod tests {
     use test_state::state_with;
     use types::entropy::SeededEntropy;
-    use types::{Cluster, ClusterId, Resources, Timestamp};
+    use types::{ClusterId, Resources, Timestamp};
 
     use super::*;
     use crate::task::TaskFilter;
 
-    fn draft(feature_level: u32) -> Draft {
-        let cluster = Cluster { feature_level, ..Cluster::new(ClusterId::MIN, <_>::default()) };
+    fn draft() -> Draft {
+        let cluster = test_cluster::cluster_object(ClusterId::MIN);
         Draft::new(&state_with(Timestamp::ZERO, [cluster.into()]), Timestamp::ZERO)
     }
 
@@ -146,7 +144,7 @@ mod tests {
 
     #[test]
     fn container_names_are_unique_in_the_cluster() {
-        let draft = &mut draft(STANDALONE_CONTAINERS);
+        let draft = &mut draft();
         let task_id = add(draft, "web", None).unwrap().to_string();
         assert!(matches!(add(draft, "web", None), Err(ControlError::Exists(_))));
         add(draft, "Web", None).unwrap();
@@ -162,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_replaced_container_releases_its_reservations() {
-        let draft = &mut draft(STANDALONE_CONTAINERS);
+        let draft = &mut draft();
         let old = add(draft, "old", None).unwrap();
         let new = add(draft, "new", Some(old)).unwrap();
         let reserves = |id| draft.state().tasks().get(id).unwrap().spec().reservations();
@@ -171,7 +169,7 @@ mod tests {
 
     #[test]
     fn standalone_tasks_are_listed_only_with_a_runtime_filter() {
-        let draft = &mut draft(STANDALONE_CONTAINERS);
+        let draft = &mut draft();
         add(draft, "web", None).unwrap();
         let count = |runtimes: &[&str]| {
             let filter = TaskFilter::new(wire::api::list_tasks_request::Filters {
@@ -181,11 +179,5 @@ mod tests {
             filter.select(draft.state()).len()
         };
         assert_eq!((count(&[]), count(&[types::standalone::KIND])), (0, 1));
-    }
-
-    #[test]
-    fn placing_containers_requires_feature_level_2() {
-        let refusal = add(&mut draft(1), "web", None).unwrap_err().to_string();
-        assert!(refusal.contains("feature level 2"), "{refusal}");
     }
 }

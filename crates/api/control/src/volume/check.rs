@@ -33,7 +33,7 @@ pub(crate) fn check(
     let id = old.map(|old| old.id);
     let task = first_task(id, spec);
 
-    if !old.is_some_and(|old| crate::compat::keeps_stored_mounts(&old.spec, spec)) {
+    if !old.is_some_and(|old| keeps_stored_mounts(&old.spec, spec)) {
         crate::volume::backup::check(state, spec, mode)?;
         replication::check(state, &task, mode)?;
     }
@@ -104,6 +104,12 @@ fn check_exclusive(spec: &ServiceSpec, volume: &VolumeUse<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Returns whether an update keeps the named volumes of a service. They are not checked again,
+/// because an earlier release may have stored backup labels that cannot work yet.
+fn keeps_stored_mounts(stored: &ServiceSpec, spec: &ServiceSpec) -> bool {
+    volume_claims::named_volumes(stored).eq(volume_claims::named_volumes(spec))
+}
+
 /// Rejects an autoscaled service whose replicas could write to separate copies of a volume, unless
 /// the mount opts in. By default, a single replica waits for the node that has its volume, whereas
 /// one of several replicas does not. That protection must not depend on the load.
@@ -123,7 +129,7 @@ fn check_autoscale(state: &State, task: &Task) -> Result<()> {
                 ),
                 &format!(
                     "give each replica its own volume with {{{{.Task.Slot}}}} in the name, or {}",
-                    copies::confirmation_hint(state)
+                    copies::CONFIRMATION_HINT
                 ),
             );
         }
@@ -230,7 +236,7 @@ fn volume_warning(state: &State, spec: &ServiceSpec, volume: &VolumeUse<'_>) -> 
     if has_unconfirmed_copies && (!mount.readonly || !volume.is_external) {
         return Some(format!(
             "replicas on different nodes see different data in volume {name:?}; {}",
-            copies::confirmation_hint(state)
+            copies::CONFIRMATION_HINT
         ));
     }
 

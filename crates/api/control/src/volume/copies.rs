@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use cluster_state::{Draft, State};
 use types::claim::{COPIES_LABEL, Copies, PIN_LABEL};
 use types::container::{Mount, MountKind};
-use types::level::SINGLE_COPIES;
 use types::service::PublishMode;
 use types::{Entropy, NodeId, ServiceMode, ServiceSpec, host_path};
 use volume_claims::{FIRST_COPY, VolumeUse, separate_copies};
@@ -104,13 +103,7 @@ fn choose_hint(volume: &str) -> String {
 }
 
 /// How to end a warning about a volume whose replicas have copies of their own.
-pub(super) fn confirmation_hint(state: &State) -> &'static str {
-    if state.feature_level() >= SINGLE_COPIES {
-        "set x-copies to one or per-node"
-    } else {
-        "set x-pin to true or false to confirm this"
-    }
-}
+pub(super) const CONFIRMATION_HINT: &str = "set x-copies to one or per-node";
 
 /// Reports a volume that some task writes to, and of which replicas have used several copies
 /// although nobody asked for that.

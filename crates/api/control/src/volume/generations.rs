@@ -11,7 +11,6 @@ mod tests;
 use cluster_state::{Action, Draft, State};
 use types::claim::{AbandonedCopy, VOLUME_NAME_BYTES_MAX};
 use types::generation::{COPY_RECORDS_MAX, CopyRecords, ReportedGenerations, is_origin};
-use types::level::COPY_GENERATIONS;
 use types::message::WAITS_FOR_SNAPSHOT;
 use types::{Claim, Cluster, NodeId, TaskId, Timestamp};
 use volume_claims::{Obstacle, is_current_copy};
@@ -26,11 +25,7 @@ use crate::hint;
 /// Records that the cluster state was restored or forced. From then on, a claim counts only once
 /// the nodes have confirmed it.
 pub fn begin_epoch(draft: &mut Draft) -> Result<()> {
-    let state = draft.state();
-    if state.feature_level() < COPY_GENERATIONS {
-        return Ok(());
-    }
-    let Some(cluster) = state.cluster() else {
+    let Some(cluster) = draft.state().cluster() else {
         return Ok(());
     };
 
@@ -73,26 +68,16 @@ pub(super) fn from_report(
     in_use: Vec<String>,
     last_writes: Vec<pb::LastWrite>,
 ) -> ReportedGenerations {
-    if state.feature_level() < COPY_GENERATIONS {
-        return ReportedGenerations::default();
-    }
-
     let mut next = ReportedGenerations {
         epoch: state.epoch(),
         records: decode_records(state, copies),
         ..ReportedGenerations::default()
     };
-    // A disk can have this field although the restored state is of a lower level.
-    if state.feature_level() < types::level::RESUMED_COPIES {
-        next.records.values_mut().for_each(|record| record.resumed_in = 0);
-    }
-    if state.feature_level() >= types::level::WRITERS {
-        next.last_writes = last_writes
-            .into_iter()
-            .filter(|write| next.of(&write.volume).next().is_some())
-            .map(|write| (write.volume, Timestamp(write.time_ns)))
-            .collect();
-    }
+    next.last_writes = last_writes
+        .into_iter()
+        .filter(|write| next.of(&write.volume).next().is_some())
+        .map(|write| (write.volume, Timestamp(write.time_ns)))
+        .collect();
 
     // Only the first report after a recovery shows what ran before the new leader stopped it.
     if let Some(stored) = state.inventories().get(node)
@@ -122,6 +107,7 @@ pub fn record_updates(state: &State, node: NodeId) -> pb::ReportVolumesResponse 
     pb::ReportVolumesResponse {
         copies: encode_records(state, &updates),
         recorded_numbers: super::setbacks::recorded_numbers(state, node),
+        empty_backups: super::backup::empty_backups(state, node),
     }
 }
 
@@ -197,10 +183,6 @@ pub(super) fn pin(state: &State, claim: &Claim, node: NodeId) -> String {
 }
 
 fn remedy(state: &State, claim: &Claim, obstacle: Obstacle) -> String {
-    if state.feature_level() < COPY_GENERATIONS {
-        return "pin the volume to that node, or raise the feature level".to_owned();
-    }
-
     let keep = pin(state, claim, claim.node);
     match obstacle {
         Obstacle::Superseded(node) if !state.nodes().contains(node) => format!(

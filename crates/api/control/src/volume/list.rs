@@ -201,7 +201,7 @@ pub(super) fn describe_image_volume(state: &State, name: &str) -> Option<pb::Ima
             .map(|mount| mount.source.replace("{{.Task.Slot}}", &slot))
             .unwrap_or_default(),
         holds_files: data.holds_files,
-        has_backups: data.backup_mount().is_some(),
+        has_backups: data.has_backups(state),
         is_protected: data.is_protected(),
         path: data.path.unwrap_or_default(),
     })

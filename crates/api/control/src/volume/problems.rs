@@ -1,7 +1,7 @@
 //! The problems of volumes, with hints for fixing them.
 
 use cluster_state::State;
-use types::{Availability, Claim, NodeId, Task, TaskState};
+use types::{Availability, Capability, Claim, NodeId, Task, TaskState};
 use volume_claims::{RequiredNodes, VolumeConflict};
 use wire::swarm::v1 as pb;
 
@@ -169,9 +169,16 @@ pub(super) fn is_missing(state: &State, claim: &Claim) -> bool {
     let is_newer = |version| version > claim.meta.version;
     claim.created
         && state.replication_group_of(&claim.volume).is_none()
-        && crate::compat::can_report_volume(state, claim)
+        && can_report_volume(state, claim)
         && inventory.is_some_and(|i| is_newer(i.meta.version) && !i.contains(&claim.volume))
         && !is_bound_by_running_task(state, claim)
+}
+
+/// Returns whether the node of a claim would report its volume. A node without the capability
+/// mounts a host path as a plain bind, and never reports it.
+fn can_report_volume(state: &State, claim: &Claim) -> bool {
+    !types::host_path::is_derived_name(&claim.volume)
+        || state.nodes().get(claim.node).is_some_and(|node| node.has(Capability::HostPaths))
 }
 
 /// A task that has started before its node was upgraded still has the plain bind of a host path.

@@ -10,7 +10,6 @@ use std::time::Duration;
 use cluster_state::{Action, Draft, Kind, State, Step};
 use types::access::{Login, Role};
 use types::claim::is_volume_name;
-use types::level::UNDELETE;
 use types::removal::{LIST_HINT, NOW_QUERY, PERIOD_MAX, SpareState, is_spare, removal_of_spare};
 use types::{Cluster, Entropy, NodeId, Operation, OperationId, Timestamp};
 use volume_operations::removal::{self, NoUndo, SpareNews, VolumeCopy};
@@ -226,7 +225,6 @@ pub fn undelete(
     entropy: &mut dyn Entropy,
 ) -> Result<pb::UndeleteVolumesResponse> {
     let state = draft.state().clone();
-    crud::require_level(&state, UNDELETE, "undeleting a volume")?;
     let distinct: BTreeSet<_> = request.names.iter().collect();
     if distinct.len() != request.names.len() || !(1..=VOLUMES_MAX).contains(&distinct.len()) {
         let text = format!("name 1 to {VOLUMES_MAX} volumes, each only once");
@@ -273,17 +271,11 @@ fn check_ids(state: &State, request: &pb::UndeleteVolumesRequest) -> Result<()> 
     }
 }
 
-/// Returns how long removed volumes are kept, which is not at all below the feature level.
-pub fn period(state: &State) -> Duration {
-    if state.feature_level() < UNDELETE { Duration::ZERO } else { state.keep_removed() }
-}
-
 /// Sets how long the volumes that are removed from now on are kept. Returns whether that changes.
 pub fn set_period(draft: &mut Draft, period: Duration) -> Result<bool> {
     let state = draft.state().clone();
     let cluster =
         state.cluster().ok_or_else(|| ControlError::not_found(Kind::Cluster, "default"))?;
-    crud::require_level(&state, UNDELETE, "keeping removed volumes")?;
     if period > PERIOD_MAX {
         return Err(ControlError::Argument("removed volumes can be kept for up to a year".into()));
     }
@@ -317,7 +309,6 @@ pub fn report_spare(
     request: pb::ReportSpareRequest,
 ) -> Result<()> {
     let state = draft.state().clone();
-    crud::require_level(&state, UNDELETE, "a removed volume")?;
     let invalid = || ControlError::Argument("invalid report about a removed volume".to_owned());
     let id = removal_of_spare(&request.name).ok_or_else(invalid)?;
 

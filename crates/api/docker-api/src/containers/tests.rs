@@ -1,4 +1,4 @@
-//! Cases that are hard to produce with real engines: common ID prefixes, and down or old nodes.
+//! Cases that are hard to produce with real engines: common ID prefixes, and nodes that are down.
 
 use cluster_state::{Action, Draft, Object, Step};
 use control::crud;
@@ -11,12 +11,14 @@ use super::*;
 use crate::Query;
 use crate::events::EventFilter;
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
 /// Host name, version of the agent, state, and the id of the container of the node's task.
 const NODES: [(&str, Option<&str>, NodeState, &str); 4] = [
-    ("new", Some("0.2.0"), NodeState::Ready, "cafe01"),
-    ("old", Some("0.1.0"), NodeState::Ready, "cafe02"),
+    ("new", Some(VERSION), NodeState::Ready, "cafe01"),
+    ("old", Some(VERSION), NodeState::Ready, "cafe02"),
     ("stock", None, NodeState::Ready, "db0003"),
-    ("lost", Some("0.2.0"), NodeState::Down, "000004"),
+    ("lost", Some(VERSION), NodeState::Down, "000004"),
 ];
 
 fn draft() -> Draft {
@@ -68,7 +70,6 @@ fn unreachable_node_error_names_the_reason() {
     let state = draft().finish().2;
     let asked = |id| reachable(&state, candidates(&state, id)[0].node_id).map_err(|e| e.message);
     assert_eq!(asked("cafe01"), Ok("new"));
-    assert!(asked("cafe02").unwrap_err().contains("runs swarmd 0.1.0"));
     assert!(asked("db0003").unwrap_err().contains("is a stock"));
     assert_eq!(asked("000004"), Err("node lost is down".into()));
 }

@@ -26,8 +26,8 @@ const FAILED_PREVIEW_OUTPUT_BYTES_MAX: usize = 8 << 10;
 /// image never arrives would otherwise keep its place, and production's data, forever.
 const PREVIEW_WAIT_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// Begins the message of a hold for unapplied changes at a feature level that stores it as one for
-/// variables. Only this tells the two apart there.
+/// Stored by 0.7.0 at level 6, a hold for unapplied changes looks like one for variables. Only this
+/// beginning of its message tells the two apart.
 const UNAPPLIED_PREFIX: &str = "unapplied changes: ";
 
 /// A job that has begun.
@@ -171,14 +171,14 @@ pub fn begin(
     })
 }
 
-/// Below the feature level, nobody could give such a preview its variables, or accept its hold.
+/// Returns whether a branch has no running preview yet.
 fn is_new_preview(state: &State, source: &GitSource, branch: &str) -> bool {
     let stack = state.stack(&preview_stack(branch, source.name()));
     let is_running = stack.is_some_and(|stack| {
         stack.preview().is_some_and(|preview| preview.removing_since.is_none())
             && control_base::stacks::services_of(state, stack).next().is_some()
     });
-    !is_running && state.feature_level() >= types::level::TEAM_PREVIEWS
+    !is_running
 }
 
 fn baseline<'a>(source: &'a GitSource, job: &Job, attempt: &Attempt) -> &'a str {
@@ -266,21 +266,6 @@ pub fn finish(draft: &mut Draft, run: &Run, report: &Report) -> Result<()> {
         return Ok(());
     }
 
-    let mut report = report.clone();
-    if let Outcome::Held(Hold::Files, why) = &report.outcome
-        && draft.state().feature_level() < types::level::TEAM_PREVIEWS
-    {
-        report.outcome = Outcome::Failed(why.clone());
-    }
-    if let Outcome::Held(hold, why) = &mut report.outcome {
-        let stored = hold.at_level(draft.state().feature_level());
-        if stored != *hold {
-            why.insert_str(0, UNAPPLIED_PREFIX);
-        }
-        *hold = stored;
-    }
-
-    let report = &report;
     let now = draft.state().time();
     let progress = &mut source.progress;
     match &run.job.target {

@@ -8,11 +8,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::{Draft, Record, State};
-use control_base::crud;
 use control_base::error::ControlError;
 use types::Timestamp;
 use types::git::{AttemptState, Branch, BranchQueue, GitSource, Hold, Progress, Settings, short};
-use types::level::TEAM_PREVIEWS;
 
 use super::jobs::{Heads, is_stack_due};
 use super::queue::{Checksums, Places};
@@ -54,7 +52,7 @@ pub fn commits_to_date<'a>(
     let is_in_turn = progress.paused.is_empty()
         && heads.contains_key(&settings.branch)
         && !is_stack_due(state, source, heads, now);
-    if state.feature_level() < TEAM_PREVIEWS || is_unused || !is_in_turn {
+    if is_unused || !is_in_turn {
         return None;
     }
 
@@ -148,7 +146,8 @@ fn observed(
         return moved(Branch { pushed_at: state.time(), is_dismissed: false, ..known.clone() });
     }
 
-    // An earlier release has deployed this one. It may be in use, so no push displaces it.
+    // Stored by 0.6.0, a preview has no entry in the queue. It may be in use, so no push displaces
+    // it.
     if let Some(attempt) = previews.get(name).filter(|_| places.is_live(name)) {
         let is_deployed = attempt.state == AttemptState::Deployed;
         return moved(Branch {
@@ -195,7 +194,6 @@ pub(super) fn request(
     accepted: &str,
 ) -> Result<()> {
     let refuse = |text: String| Err(ControlError::Precondition(text));
-    crud::require_level(state, TEAM_PREVIEWS, "the sync of a preview")?;
     if !is_wanted(&source.settings, name) {
         return refuse(format!("branch {name:?} matches none of the patterns for previews"));
     }

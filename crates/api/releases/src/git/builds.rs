@@ -11,7 +11,6 @@ use ingress_entry::eligibility::public_addresses;
 use types::Node;
 use types::copies::preview_stack;
 use types::git::{Attempt, AttemptState, BuildNode, GitSource, Progress, USER_PREFIX};
-use types::level::SOURCE_BUILDS;
 use types::node::normalize_arch;
 use wire::swarm::v1 as pb;
 
@@ -41,7 +40,6 @@ pub(super) fn set_node(
 }
 
 fn checked(state: &State, given: &pb::GitBuilder) -> Result<BuildNode> {
-    crud::require_level(state, SOURCE_BUILDS, "a build node")?;
     crud::find(state.nodes(), &given.node_id)?;
 
     let invalid = |why: &str| ControlError::Argument(format!("invalid build settings: {why}"));

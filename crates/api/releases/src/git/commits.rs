@@ -2,7 +2,6 @@
 
 use cluster_state::Draft;
 use types::git::{CommitSummary, GitSource};
-use types::level::FORGES;
 
 use super::{Run, Target, store};
 use crate::Result;
@@ -16,9 +15,6 @@ pub fn describe_commit(draft: &mut Draft, run: &Run, summary: &CommitSummary) ->
     let Some(stored) = state.git_sources().get(run.source.id) else {
         return Ok(());
     };
-    if state.feature_level() < FORGES {
-        return Ok(());
-    }
 
     let mut source = GitSource::clone(stored);
     let attempt = match &run.job.target {

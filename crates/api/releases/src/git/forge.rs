@@ -1,11 +1,8 @@
 //! Sets the forge of a source, and describes it.
 
-use cluster_state::State;
-use control_base::crud;
 use control_base::error::ControlError;
 use types::SecretBytes;
 use types::git::{Forge, ForgeKind, GitSource, server_of};
-use types::level::FORGES;
 use wire::swarm::v1 as pb;
 
 use crate::Result;
@@ -19,7 +16,6 @@ fn invalid<T>(text: impl Into<String>) -> Result<T> {
 /// Applies a request to a source that has its new settings. Returns a warning if the repository
 /// has left the forge, whose token is then forgotten.
 pub(super) fn change(
-    state: &State,
     source: &mut GitSource,
     request: Option<&pb::GitForgeChange>,
 ) -> Result<Option<String>> {
@@ -38,7 +34,6 @@ pub(super) fn change(
     if request.kind == ForgeKind::NONE {
         source.keys.forge = None;
     } else {
-        crud::require_level(state, FORGES, "a commit status")?;
         source.keys.forge = Some(checked(repository, source.keys.forge.as_ref(), request)?);
     }
     Ok(None)

@@ -6,13 +6,8 @@ use std::time::Duration;
 use cluster_state::{Record, State};
 use types::Timestamp;
 use types::git::{Attempt, AttemptState, GitSource, INTERVAL_DEFAULT};
-use types::level::TEAM_PREVIEWS;
 
 use super::{branches, is_stack_removed, queue};
-
-/// Below [`TEAM_PREVIEWS`], the most branches whose previews a source keeps track of, including
-/// those that were refused.
-const PREVIEWS_MAX: usize = 20;
 
 /// An attempt that waits is repeated after this part of the time for which it has waited.
 const RETRY_DIVISOR: u32 = 8;
@@ -146,17 +141,7 @@ fn preview_job(state: &State, source: &GitSource, heads: &Heads, now: Timestamp)
         return Some(Job { target: Target::Removal(branch.clone()), commit: String::new() });
     }
 
-    if state.feature_level() >= TEAM_PREVIEWS {
-        return queue::next_job(state, source, heads, now);
-    }
-
-    let mut wanted = heads.iter().filter(|(branch, _)| is_wanted(branch));
-    let (branch, commit) =
-        wanted.find(|(branch, commit)| match progress.previews.get(*branch) {
-            Some(attempt) => is_unfinished(attempt, commit, now),
-            None => progress.previews.len() < PREVIEWS_MAX,
-        })?;
-    Some(Job { target: Target::Preview(branch.clone()), commit: commit.clone() })
+    queue::next_job(state, source, heads, now)
 }
 
 /// Returns whether `commit` needs a new attempt after this one.

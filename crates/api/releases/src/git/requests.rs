@@ -6,7 +6,6 @@ use control_base::crud;
 use control_base::error::ControlError;
 use types::git::{Attempt, GitSource, Keys, Progress, Settings, server_of, short};
 use types::id::GitSourceId;
-use types::level::{GIT_SOURCES, SOURCE_BUILDS};
 use types::{Annotations, Entropy, Meta, SecretBytes};
 use wire::swarm::v1 as pb;
 
@@ -29,7 +28,6 @@ pub fn add(
 ) -> Result<pb::GitSource> {
     let state = draft.state().clone();
     let stack = request.stack.as_str();
-    crud::require_level(&state, GIT_SOURCES, "a Git source")?;
     if state.git_source(stack).is_some() {
         return Err(ControlError::Exists(format!("stack {stack} already has a Git source")));
     }
@@ -53,7 +51,7 @@ pub fn add(
         progress: Progress::default(),
     };
     set_secrets(&mut source, request.token.as_ref(), request.registry_logins.as_ref())?;
-    forge::change(&state, &mut source, request.forge.as_ref())?;
+    forge::change(&mut source, request.forge.as_ref())?;
     check_previews(&source)?;
     builds::set_node(&state, &mut source, request.builder.as_ref())?;
     gate::check_role(&state, &source)?;
@@ -79,7 +77,7 @@ pub fn update(
     let settings = settings::checked(request.settings.as_ref())?;
     let mut source = GitSource { settings, ..GitSource::clone(&old) };
     let mut warnings = role::change(draft, &mut source, &request.role, entropy)?;
-    warnings.extend(forge::change(draft.state(), &mut source, request.forge.as_ref())?);
+    warnings.extend(forge::change(&mut source, request.forge.as_ref())?);
     check_previews(&source)?;
 
     let is_moved = server_of(&old.settings.url) != server_of(&source.settings.url);
@@ -218,7 +216,6 @@ pub fn sync(
         accept(progress.attempt.as_mut(), &request.accept)?;
     }
     if request.pull {
-        crud::require_level(draft.state(), SOURCE_BUILDS, "a sync that takes newer images")?;
         progress.pull_request = number;
     }
     progress.sync_request = number;

@@ -58,9 +58,6 @@ pub(crate) fn start(
     changed_at: Timestamp,
     entropy: &mut dyn Entropy,
 ) -> Option<Step> {
-    if state.feature_level() < types::level::WRITERS {
-        return None;
-    }
     let newest = newest_release(state, &service.spec)?;
     if is_work_of(newest, &service.spec, changed_at) || !is_about_to_start(state, service) {
         return None;

@@ -53,12 +53,6 @@ pub(crate) fn start(
     entropy: &mut dyn Entropy,
 ) -> Result<Restored> {
     let state = draft.state().clone();
-    control_base::crud::require_level(
-        &state,
-        types::level::LOCAL_SNAPSHOTS,
-        "a rollback with data",
-    )?;
-
     let mut restored = Restored::default();
     for snapshot in choice::choose(&state, rollback, target, named_snapshots).map_err(refused)? {
         let actions = start_restores(&state, &snapshot, rollback.id, entropy).map_err(refused)?;

@@ -31,10 +31,7 @@ fn main_at(digit: char) -> Heads {
 
 impl Shop {
     fn with_source() -> Self {
-        Self::with_source_in(Self::new())
-    }
-
-    fn with_source_in(mut shop: Self) -> Self {
+        let mut shop = Self::new();
         let request = pb::AddGitSourceRequest {
             stack: "shop".to_owned(),
             settings: Some(pb::GitSettings {
@@ -261,23 +258,17 @@ fn a_job_compares_with_the_deployed_commit_until_a_person_accepts_the_difference
 }
 
 #[test]
-fn below_their_level_unapplied_changes_still_need_an_acceptance_of_their_own() {
-    let mut shop = Shop::with_source_in(Shop::at_level(types::level::UNAPPLIED_COMMITS - 1));
-    shop.deploy_commit('a', &[spec("web", "web:1")]);
-
-    // A sync without `--accept` accepts nothing.
-    let (variables, unapplied) = (Hold::Variables, Hold::Unapplied);
-    for (hold, accept) in
-        [(variables, "bbbbbbb"), (unapplied, ""), (variables, "bbbbbbb"), (unapplied, "bbbbbbb")]
-    {
+fn unapplied_changes_that_are_stored_as_a_hold_for_variables_can_be_accepted() {
+    for (message, baseline) in [("unapplied changes: x", String::new()), ("x", "a".repeat(40))] {
+        let mut shop = Shop::with_source();
+        shop.deploy_commit('a', &[spec("web", "web:1")]);
         let run = shop.begin_job(&main_at('b'));
-        assert_eq!(run.baseline, "a".repeat(40));
-        shop.end_job(&run, Outcome::Held(hold, String::new()));
-        shop.request_sync(&deployer(), accept).unwrap();
-    }
+        shop.end_job(&run, Outcome::Held(Hold::Variables, message.to_owned()));
 
-    let run = shop.begin_job(&main_at('b'));
-    assert_eq!((run.baseline.as_str(), run.accepts_unset), ("", true));
+        shop.request_sync(&deployer(), "bbbbbbb").unwrap();
+
+        assert_eq!(shop.begin_job(&main_at('b')).baseline, baseline);
+    }
 }
 
 #[test]

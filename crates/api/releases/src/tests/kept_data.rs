@@ -231,25 +231,6 @@ fn an_image_volume_is_kept_unless_a_mount_hides_it() {
 }
 
 #[test]
-fn below_its_level_the_answer_is_given_but_not_stored() {
-    let mut cluster = cluster_object(ClusterId::MIN);
-    cluster.feature_level = types::level::ADMISSION - 1;
-    let node = ready_node(NodeId::MIN, types::node::NodeDescription::default());
-    let mut shop = Shop(TestCluster::new(1, Timestamp::from_secs(1 << 30), AllStages::new));
-    for object in [cluster.into(), node.into()] {
-        shop.0.act(Action::Create(object)).unwrap();
-    }
-    shop.deploy(&[with_volume(web(), "first")]);
-    shop.deploy(&[with_volume(web(), "second")]);
-
-    let answer = shop.roll_back(&ADMIN, 1).unwrap();
-
-    assert!(answer.warnings[0].ends_with("stays behind in volume shop_second"));
-    assert_eq!(shop.finish().notes, [""; 0]);
-    assert_eq!(shop.unmounted_volumes(), [""; 0]);
-}
-
-#[test]
 fn no_rollback_gives_the_mount_of_an_admin_to_the_spec_of_a_deployer() {
     for kind in ROLLBACKS {
         let mut shop = Shop::new();

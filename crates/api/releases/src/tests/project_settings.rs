@@ -65,7 +65,7 @@ fn a_deploy_of_one_service_removes_a_setting_for_all() {
     shop.scale_worker();
     let none = ProjectSettings::default();
     assert_eq!(control_base::project_settings::of(&shop.0.state, "shop"), none);
-    assert_eq!(settings_checksum(&shop.0.state, "shop"), Some(none.checksum()));
+    assert_eq!(settings_checksum(&shop.0.state, "shop"), none.checksum());
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_label_that_changes_without_a_release_counts_until_the_next_one() {
 }
 
 #[test]
-fn the_labels_count_until_a_release_at_the_new_level_stores_the_settings() {
+fn the_labels_count_until_a_release_stores_the_settings() {
     let mut shop = Shop::with_two_schedules();
     for release in shop.0.state.clone().releases().iter() {
         shop.0.update(Release { settings: None, ..Release::clone(release) }).unwrap();

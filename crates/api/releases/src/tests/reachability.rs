@@ -15,7 +15,6 @@ fn shop_with_worker_at_home() -> Shop {
     description.engine.plugins.extend([
         Capability::StoredImages,
         Capability::Routes,
-        Capability::ExtendedRoutes,
         Capability::TunneledHop,
     ]);
     let mut home = ready_node(HOME, description);
@@ -28,7 +27,6 @@ fn shop_with_worker_at_home() -> Shop {
     for object in [home.into(), test_state::enabled_ingress().into(), entry_proxy, home_proxy] {
         shop.0.act(Action::Create(object)).unwrap();
     }
-    edit_entry(&mut shop, |engine| engine.plugins.push(Capability::ExtendedRoutes));
     shop
 }
 

@@ -41,7 +41,7 @@ impl Week {
         let id = test_state::node_id(number.into());
         let mut description =
             NodeDescription { hostname: format!("n{number}"), ..NodeDescription::default() };
-        description.engine.labels.insert(OWN_AGENT_LABEL.into(), "0.5.0".into());
+        description.engine.labels.insert(OWN_AGENT_LABEL.into(), env!("CARGO_PKG_VERSION").into());
         let mut node = ready_node(id, description);
         node.role = NodeRole::Manager;
         node.spec.desired_role = NodeRole::Manager;

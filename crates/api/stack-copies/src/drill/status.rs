@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use cluster_state::{Record, State};
 use types::copies::{Verdict, drill_stack};
 use types::image_volume;
-use types::level::STACK_COPIES;
 use wire::swarm::v1 as pb;
 
 use super::{cron, next_time, projects, record_of};
@@ -24,11 +23,7 @@ pub(super) fn of(state: &State, project: &str) -> pb::DrillStatus {
 
     // A schedule that cannot run must not look like one that has not been due yet.
     let mut obstacle = next_time(state, project, state.time()).err();
-    if state.feature_level() < STACK_COPIES {
-        obstacle = Some(format!(
-            "drills need feature level {STACK_COPIES}\nhint: upgrade all managers, and raise it"
-        ));
-    } else if record.is_none() {
+    if record.is_none() {
         let taken = record::check_unused(state, &drill_stack(project)).err();
         obstacle = obstacle.or(taken.map(|error| error.to_string()));
     }

@@ -247,7 +247,7 @@ fn no_copy_goes_to_a_node_of_an_earlier_release() {
     let mut world = World::new();
     world.create(spec("shop", "web", ""));
     let old = world.home("shop_data");
-    world.downgrade(old);
+    world.bar_copies(old);
 
     world.start_drill().unwrap();
     world.run_until_phase("checking");
@@ -256,7 +256,7 @@ fn no_copy_goes_to_a_node_of_an_earlier_release() {
     assert_ne!(other, old);
     assert_eq!(world.run_until_phase("ended").verdict, "passed");
 
-    world.downgrade(other);
+    world.bar_copies(other);
     let drill = world.whole_drill();
     assert_eq!(drill.verdict, "skipped");
     assert_eq!(world.volumes(), ["shop_data"]);
@@ -511,7 +511,7 @@ fn a_drill_that_is_ended_for_memory_or_disk_is_skipped() {
 fn a_copy_leaves_the_node_of_its_source_only_for_one_that_is_known_to_fit() {
     use std::sync::Arc;
 
-    for obstacle in ["none", "directory", "room", "old agent", "memory", "constraint", "image"] {
+    for obstacle in ["none", "directory", "room", "unknown room", "memory", "constraint", "image"] {
         let mut world = World::new();
         let home = world.home("shop_data");
         let other = *world.disks.keys().find(|node| **node != home).unwrap();
@@ -528,7 +528,7 @@ fn a_copy_leaves_the_node_of_its_source_only_for_one_that_is_known_to_fit() {
             let description = Arc::make_mut(node.description.as_mut().unwrap());
             description.resources.memory_bytes = if obstacle == "memory" { 49 } else { 50 };
             let room = if obstacle == "room" { "512" } else { "1024" };
-            if obstacle != "old agent" {
+            if obstacle != "unknown room" {
                 types::EngineLabel::RoomForCopies.set(&mut description.engine.labels, room);
             }
         });

@@ -2,7 +2,6 @@
 
 use cluster_state::{Action, Step};
 use test_state::World;
-use test_state::specs::EditSpec;
 
 use super::*;
 
@@ -118,20 +117,6 @@ fn a_review_covers_removals_but_nothing_from_before_its_beginning() {
         sentences(&review.finish(&draft)),
         ["service db: /data is no longer mounted; its data stays behind in volume data"]
     );
-}
-
-#[test]
-fn the_dry_run_of_an_earlier_client_says_only_what_follows_however_it_deploys() {
-    let of_stack = |spec: ServiceSpec| spec.with_label(types::naming::STACK_LABEL, "shop");
-    let world = running(of_stack(db(volume("data", &PROTECTED))));
-    let certain = |wanted: ServiceSpec| {
-        let (review, draft) = begin_update(&world, &of_stack(wanted), Author::FullClient);
-        assert!(!review.finish(&draft).is_empty());
-        sentences(&review.finish_for_unknown_author(&draft)).join("\n")
-    };
-
-    assert_eq!(certain(db(volume("data", &[]))), "");
-    assert!(certain(db(volume("other", &[]))).contains("its data stays behind in volume data"));
 }
 
 #[test]

@@ -1,14 +1,12 @@
 //! The routes and ports that the ingress cannot serve.
 
-use std::sync::Arc;
-
 use test_state::World;
 use test_state::specs::{EditSpec, service};
+use types::ServiceSpec;
 use types::network::NetworkAttachmentConfig;
 use types::service::{EndpointSpec, PortConfig, Protocol, PublishMode};
-use types::{Capability, NodeState, ServiceSpec};
 
-use crate::routes::{self, contested_port, older_entry_node};
+use crate::routes::{self, contested_port};
 
 const LOGIN: &str = "forward-auth=http://auth:80/";
 
@@ -115,32 +113,6 @@ fn the_ports_of_the_ingress_are_free_only_for_udp_and_on_other_nodes() {
     assert_eq!(contested(&world, on("n1", Host)), Some(443));
     assert_eq!(contested(&world, on("n2", Ingress)), Some(443));
     assert_eq!(contested(&world, publishing(443, Tcp, Host)), Some(443));
-}
-
-#[test]
-fn a_host_gets_its_first_login_only_while_every_entry_node_can_enforce_it() {
-    let mut world = with_ingress();
-    let protected = |name, host| routed(name, &[&format!("{host}:80,{LOGIN}")]);
-    world.deploy(protected("old", "old.test"));
-    world.add_proxy(1);
-
-    assert!(refusal(&world, &protected("old", "new.test")).contains("on the entry node n1"));
-    assert_eq!(refusal(&world, &protected("old", "old.test")), "");
-    assert_eq!(refusal(&world, &routed("new", &["new.test:80"])), "");
-
-    let mut down = world.clone();
-    down.edit_node(1, |node| node.status.state = NodeState::Down);
-    assert_eq!(older_entry_node(&down.state), None);
-
-    let mut no_entry = world.clone();
-    no_entry.edit_ingress(|ingress| ingress.settings.constraints.push("node.hostname==n2".into()));
-    assert_eq!(older_entry_node(&no_entry.state), None);
-
-    world.edit_node(1, |node| {
-        let description = Arc::make_mut(node.description.as_mut().unwrap());
-        description.engine.plugins = [Capability::ExtendedRoutes].into_iter().collect();
-    });
-    assert_eq!(older_entry_node(&world.state), None);
 }
 
 #[test]

@@ -82,14 +82,12 @@ fn the_first_deployer_gets_the_login_service_that_the_stack_uses() {
 #[test]
 fn a_stack_is_not_adopted_if_that_would_break_a_route() {
     let basic_auth = format!("middlewares.sso.basicauth.users={USER}");
-    for (level, definition, stack) in [
-        (types::level::MIDDLEWARE, SSO, "wiki"),
-        (types::level::LOGINS, SSO, "sso"),
-        (types::level::LOGINS, &basic_auth, "wiki"),
-    ] {
-        let mut world = World::with_entry_node(level);
-        world.launch(member("sso_server", "", &[definition]));
-        world.launch(site_using("wiki", "", "sso"));
+    for (is_bound, definition, stack) in
+        [(false, SSO, "wiki"), (true, SSO, "sso"), (true, &basic_auth, "wiki")]
+    {
+        let specs = [member("sso_server", "", &[definition]), site_using("wiki", "", "sso")];
+        let mut world =
+            if is_bound { World::running(specs) } else { World::without_bindings(specs) };
         let table = ingress_rules::table::of_node(&world.state, NodeId::MIN);
 
         let warnings = add_first_deployer(&mut world, stack).warnings.concat();

@@ -2,7 +2,6 @@
 
 use monitoring::problems::{self, Managers};
 use types::ingress::guards::{AWAITED_ALIASES_LABEL, AWAITED_LOGINS_LABEL, LOGIN_LABEL_PREFIX};
-use types::level::{FORMER_BINDINGS, GUESSED_LOGINS, LOGINS, MIDDLEWARE};
 
 use super::resolution::refusals_of_deploy;
 use super::*;
@@ -80,10 +79,8 @@ fn a_guess_is_a_warning_until_it_is_confirmed() {
 
 #[test]
 fn a_binding_of_an_earlier_release_counts_as_confirmed() {
-    let mut world = World::with_entry_node(GUESSED_LOGINS - 1);
-    world.launch(server_of("sso"));
-    world.launch(wiki());
-    world.store(Action::Raise { level: GUESSED_LOGINS });
+    let mut world = World::running([server_of("sso"), wiki()]);
+    world.store_binding("wiki_web", "sso_server");
 
     world.update(&ADMIN, "wiki_web", |spec| spec.task.force_update += 1).unwrap();
     assert_eq!(world.guess_warnings(), "");
@@ -155,51 +152,45 @@ fn a_file_that_comes_back_with_a_namesake_does_not_move_the_binding() {
 
 #[test]
 fn a_service_that_comes_after_the_site_is_not_bound_by_its_short_name() {
-    for level in [LOGINS, FORMER_BINDINGS] {
-        for namesake in [server_of("other"), plain("server")] {
-            let mut world = World::with_entry_node(level);
-            world.launch(wiki());
-            world.launch(namesake);
-            assert_eq!(world.asked_by("wiki"), "nobody");
-            assert!(world.login_alerts().contains("nobody has confirmed"));
-        }
+    for namesake in [server_of("other"), plain("server")] {
+        let mut world = World::with_entry_node();
+        world.launch(wiki());
+        world.launch(namesake);
+        assert_eq!(world.asked_by("wiki"), "nobody");
+        assert!(world.login_alerts().contains("nobody has confirmed"));
     }
 }
 
 #[test]
 fn a_client_that_sends_services_one_by_one_gets_only_that_of_its_file() {
-    for level in [LOGINS, FORMER_BINDINGS] {
-        for namesake in [server_of("other"), plain("server")] {
-            let mut world = World::with_entry_node(level);
-            world.launch(namesake);
-            world.create(&ADMIN, wiki()).unwrap();
-            world.run_current_spec("wiki_web");
-            assert_eq!(world.asked_by("wiki"), "nobody");
+    for namesake in [server_of("other"), plain("server")] {
+        let mut world = World::with_entry_node();
+        world.launch(namesake);
+        world.create(&ADMIN, wiki()).unwrap();
+        world.run_current_spec("wiki_web");
+        assert_eq!(world.asked_by("wiki"), "nobody");
 
-            let before = world.state.clone();
-            let own = world.create(&ADMIN, server_of("wiki")).unwrap();
-            auth_service::check::check_new_service(&before, &world.state, &own).unwrap();
-            assert_eq!(world.asked_by("wiki"), "wiki_server");
-            assert_eq!(world.login_alerts(), "");
-        }
+        let before = world.state.clone();
+        let own = world.create(&ADMIN, server_of("wiki")).unwrap();
+        auth_service::check::check_new_service(&before, &world.state, &own).unwrap();
+        assert_eq!(world.asked_by("wiki"), "wiki_server");
+        assert_eq!(world.login_alerts(), "");
     }
 }
 
 #[test]
 fn a_service_of_the_file_is_meant_although_the_deploy_leaves_it_out() {
-    for level in [MIDDLEWARE, LOGINS, FORMER_BINDINGS] {
-        let mut world = World::with_entry_node(level);
-        world.launch(server_of("other"));
+    let mut world = World::with_entry_node();
+    world.launch(server_of("other"));
 
-        let mut site = wiki();
-        site.annotations.labels.insert(AWAITED_LOGINS_LABEL.into(), "server".into());
-        assert_eq!(refusals_of_deploy(&world, &[site.clone()]), "");
-        world.launch(site);
-        assert_eq!(world.asked_by("wiki"), "nobody", "level {level}");
+    let mut site = wiki();
+    site.annotations.labels.insert(AWAITED_LOGINS_LABEL.into(), "server".into());
+    assert_eq!(refusals_of_deploy(&world, &[site.clone()]), "");
+    world.launch(site);
+    assert_eq!(world.asked_by("wiki"), "nobody");
 
-        world.launch(server_of("wiki"));
-        assert_eq!(world.asked_by("wiki"), "wiki_server", "level {level}");
-    }
+    world.launch(server_of("wiki"));
+    assert_eq!(world.asked_by("wiki"), "wiki_server");
 }
 
 #[test]
@@ -256,12 +247,8 @@ fn a_deployer_gets_no_other_login_service_by_a_label_or_by_a_removal() {
 }
 
 #[test]
-fn a_deploy_binds_the_only_candidate_from_the_level_that_stores_bindings() {
-    let mut world = World::with_entry_node(MIDDLEWARE);
-    world.launch(server_of("sso"));
-    assert!(refusals_of_deploy(&world, &[wiki()]).contains("cannot be assumed"));
-
-    world.store(Action::Raise { level: LOGINS });
+fn a_deploy_binds_the_only_candidate() {
+    let mut world = World::running([server_of("sso")]);
     let checked = dry_run(Checker::new(&world.state, Timestamp::ZERO), &wiki());
     assert_eq!(checked.refusals.concat(), "");
     assert!(checked.warnings.concat().contains("means service sso_server outside"), "{checked:?}");
@@ -316,8 +303,8 @@ fn no_namesake_takes_the_network_name_or_the_alias_of_a_service_that_is_left_out
 }
 
 #[test]
-fn a_site_of_the_last_release_stays_up_and_keeps_its_binding() {
-    let mut world = World::with_entry_node(LOGINS);
+fn a_site_with_a_stored_binding_stays_up_and_keeps_it() {
+    let mut world = World::with_entry_node();
     world.launch(server_of("sso"));
     world.launch(wiki());
     world.store_binding("wiki_web", "sso_server");
@@ -327,7 +314,6 @@ fn a_site_of_the_last_release_stays_up_and_keeps_its_binding() {
     assert_eq!(world.asked_by("wiki"), "sso_server");
     assert!(world.login_alerts().contains("not other_server"));
 
-    world.store(Action::Raise { level: FORMER_BINDINGS });
     world.remove_service("wiki_web");
     world.create(&ADMIN, wiki()).unwrap();
     assert_eq!(world.asked_by("wiki"), "sso_server");

@@ -79,28 +79,6 @@ fn an_old_task_follows_a_shared_middleware_and_keeps_it_after_its_removal() {
 }
 
 #[test]
-fn a_task_keeps_its_last_routes_while_the_feature_level_is_held() {
-    for (first, last) in [(OPEN, LOGIN), (LOGIN, OPEN)] {
-        let mut world = World::with_entry_node(types::level::MIDDLEWARE);
-        let mut web = plain("web");
-        set_routes(&mut web, &[first]);
-        let old_task = world.launch(web);
-        world.update(&ADMIN, "web", |spec| set_routes(spec, &[last])).unwrap();
-
-        for attempt in 0..5 {
-            if attempt == 3 {
-                world.store(Action::Raise { level: types::level::LOGINS });
-            }
-            deploy_new_version(&mut world, &[OPEN]);
-
-            let outcome = world.visit("a.test", "/");
-            assert_eq!(outcome.passes("forward-auth"), last == LOGIN, "attempt {attempt}");
-            assert_eq!(outcome.tasks, [old_task]);
-        }
-    }
-}
-
-#[test]
 fn a_route_that_becomes_an_open_url_leads_there_behind_its_old_login() {
     let (mut world, old_task) = serving(&[LOGIN]);
     deploy_new_version(&mut world, &["a.test,url=http://198.18.0.9"]);

@@ -1,19 +1,16 @@
 //! A login service is resolved where its middleware is defined, and keeps its place.
 
-use types::level::{LOGINS, MIDDLEWARE};
 use types::one_off::{self, OneOff};
 
 use super::*;
 
 #[test]
 fn a_namesake_in_the_stack_that_uses_a_middleware_is_not_asked() {
-    for level in [MIDDLEWARE, LOGINS] {
-        let mut world = World::with_entry_node(level);
-        world.launch(member("sso_server", "proxy", &[SSO]));
-        world.launch(member("wiki_server", "private", &[]));
-        world.launch(site_using("wiki", "private", "sso@docker"));
-        assert_eq!(world.asked_by("wiki"), "sso_server");
-    }
+    let mut world = World::with_entry_node();
+    world.launch(member("sso_server", "proxy", &[SSO]));
+    world.launch(member("wiki_server", "private", &[]));
+    world.launch(site_using("wiki", "private", "sso@docker"));
+    assert_eq!(world.asked_by("wiki"), "sso_server");
 }
 
 #[test]
@@ -54,12 +51,9 @@ fn a_host_may_name_a_network_or_be_on_one_of_traefik() {
 }
 
 #[test]
-fn a_login_service_from_before_the_feature_level_keeps_its_place() {
-    let mut world = World::with_entry_node(MIDDLEWARE);
+fn a_login_service_without_a_stored_binding_keeps_its_place() {
     let wiki = site_asking("wiki", "proxy", "server");
-    world.launch(member("sso_server", "proxy", &[]));
-    world.launch(wiki.clone());
-    world.store(Action::Raise { level: LOGINS });
+    let mut world = World::without_bindings([member("sso_server", "proxy", &[]), wiki.clone()]);
 
     world.launch(member("wiki_server", "private", &[]));
     assert_eq!(world.asked_by("wiki"), "sso_server");
@@ -95,10 +89,11 @@ fn a_one_off_command_with_the_alias_of_a_login_service_is_ignored() {
 
 #[test]
 fn the_removal_of_a_second_service_with_the_alias_updates_the_routing_table() {
-    let mut world = World::with_entry_node(MIDDLEWARE);
-    world.launch(member("sso_server", "proxy", &[]));
-    world.launch(member("other_server", "proxy", &[]));
-    world.launch(site_asking("wiki", "proxy", "server"));
+    let world = World::without_bindings([
+        member("sso_server", "proxy", &[]),
+        member("other_server", "proxy", &[]),
+        site_asking("wiki", "proxy", "server"),
+    ]);
     assert_eq!(world.asked_by("wiki"), "nobody");
 
     let routed = ingress_rules::table::routed(&world.state);
@@ -133,13 +128,11 @@ fn problems(world: &World) -> String {
 #[test]
 fn a_site_that_alone_finds_its_login_service_stays_and_is_reported() {
     let wiki = site_using("wiki", "proxy", "sso");
-    let mut world = World::with_entry_node(MIDDLEWARE);
-    world.launch(member("sso_server", "proxy", &[]));
-    world.launch(member("edge_labels", "", &[SSO]));
-    world.launch(wiki.clone());
-    assert_eq!(world.asked_by("wiki"), "sso_server");
-
-    world.store(Action::Raise { level: LOGINS });
+    let mut world = World::without_bindings([
+        member("sso_server", "proxy", &[]),
+        member("edge_labels", "", &[SSO]),
+        wiki.clone(),
+    ]);
     assert_eq!(world.asked_by("wiki"), "sso_server");
     assert!(problems(&world).contains("assumed to mean service sso_server"));
     assert_eq!(refusals_of_deploy(&world, &[wiki]), "");
@@ -156,11 +149,11 @@ fn a_site_that_alone_finds_its_login_service_stays_and_is_reported() {
 
 #[test]
 fn a_site_keeps_the_one_of_two_login_services_that_is_on_its_network() {
-    let mut world = World::with_entry_node(MIDDLEWARE);
-    world.launch(member("sso_server", "proxy", &[SSO]));
-    world.launch(member("staging_server", "private", &[SSO]));
-    world.launch(site_using("wiki", "proxy", "sso"));
-    world.store(Action::Raise { level: LOGINS });
+    let mut world = World::without_bindings([
+        member("sso_server", "proxy", &[SSO]),
+        member("staging_server", "private", &[SSO]),
+        site_using("wiki", "proxy", "sso"),
+    ]);
     assert_eq!(world.asked_by("wiki"), "sso_server");
 
     world.launch(site_using("docs", "proxy", "sso"));
@@ -176,36 +169,29 @@ fn a_private_namesake_beside_the_labels_is_not_asked_in_any_order() {
     let labels = [SSO, "routers.r.rule=Host(`wiki.test`)", "routers.r.middlewares=sso"];
     let file = [member("wiki_web", "proxy", &labels), member("wiki_server", "private", &[])];
 
-    for level in [MIDDLEWARE, LOGINS] {
-        for order in [[0, 1], [1, 0]] {
-            let mut world = World::with_entry_node(level);
-            world.launch(member("sso_server", "proxy", &[]));
-            assert!(refusals_of_deploy(&world, &file).contains("can mean service wiki_server"));
+    for order in [[0, 1], [1, 0]] {
+        let mut world = World::with_entry_node();
+        world.launch(member("sso_server", "proxy", &[]));
+        assert!(refusals_of_deploy(&world, &file).contains("can mean service wiki_server"));
 
-            for index in order {
-                world.create(&ADMIN, file[index].clone()).unwrap();
-            }
-            assert_eq!(world.asked_by("wiki"), "nobody", "level {level}, order {order:?}");
-            assert!(problems(&world).contains("can mean several services"));
+        for index in order {
+            world.create(&ADMIN, file[index].clone()).unwrap();
         }
+        assert_eq!(world.asked_by("wiki"), "nobody", "order {order:?}");
+        assert!(problems(&world).contains("can mean several services"));
     }
 }
 
 #[test]
 fn a_file_cannot_gain_a_namesake_of_its_login_service() {
-    for level in [MIDDLEWARE, LOGINS] {
-        let mut world = World::with_entry_node(level);
-        world.launch(member("sso_server", "proxy", &[]));
-        world.launch(site_asking("wiki", "proxy", "server"));
-        if level == LOGINS {
-            world.store_binding("wiki_web", "sso_server");
-        }
+    let mut world = World::with_entry_node();
+    world.launch(member("sso_server", "proxy", &[]));
+    world.launch(site_asking("wiki", "proxy", "server"));
+    world.store_binding("wiki_web", "sso_server");
 
-        let file =
-            |host| [member("wiki_server", "private", &[]), site_asking("wiki", "proxy", host)];
-        assert!(refusals_of_deploy(&world, &file("server")).contains("write the full name"));
-        assert_eq!(refusals_of_deploy(&world, &file("sso_server")), "");
-    }
+    let file = |host| [member("wiki_server", "private", &[]), site_asking("wiki", "proxy", host)];
+    assert!(refusals_of_deploy(&world, &file("server")).contains("write the full name"));
+    assert_eq!(refusals_of_deploy(&world, &file("sso_server")), "");
 }
 
 #[test]

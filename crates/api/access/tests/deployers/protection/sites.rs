@@ -32,7 +32,6 @@ fn only_an_admin_routes_to_a_url_and_never_to_the_cluster() {
         refused(world.create(&ADMIN, to(server)), "a port of the cluster itself");
     }
     refused(world.create(&ADMIN, to("[fe80::1]")), "link-local");
-    refused(World::with_entry_node(4).create(&ADMIN, to("198.18.0.9")), "level 5");
 
     world.create(&ADMIN, to("198.18.0.9")).unwrap();
     assert!(world.visit("shop.test", "/").passes("url"));

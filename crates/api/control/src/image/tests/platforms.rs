@@ -3,7 +3,6 @@
 use test_state::{World, node_id};
 use types::entropy::SeededEntropy;
 use types::image::PLATFORMS_MAX;
-use types::level::IMAGE_PLATFORMS;
 use types::node::{NodeDescription, Platform};
 
 use super::*;
@@ -13,8 +12,8 @@ fn linux(architecture: &str) -> Platform {
 }
 
 /// Returns a cluster whose nodes, from number 1, report these architectures.
-fn cluster(level: u32, architectures: &[&str]) -> World {
-    let mut world = World::at_level(level, architectures.len() as u128);
+fn cluster(architectures: &[&str]) -> World {
+    let mut world = World::at_level(NEWEST, architectures.len() as u128);
     for (number, architecture) in (1..).zip(architectures) {
         report(&mut world, number, architecture);
     }
@@ -44,13 +43,14 @@ fn store(world: &mut World, manifest: Manifest, kind: ImageKind) -> Result<Strin
 }
 
 fn find(world: &World) -> pb::FindImageResponse {
-    let request = pb::FindImageRequest { name: "web:1".to_owned(), ..Default::default() };
+    let source = Some(pb::DeploySource::default());
+    let request = pb::FindImageRequest { name: "web:1".to_owned(), source, ..Default::default() };
     meaning::find(&world.state, &request).unwrap()
 }
 
 #[test]
 fn each_node_gets_its_own_entry_of_a_list() {
-    let mut world = cluster(NEWEST, &["x86_64", "aarch64", "armv7l", "s390x"]);
+    let mut world = cluster(&["x86_64", "aarch64", "armv7l", "s390x"]);
     let list = list_of(&["arm64", "amd64", "arm"], 1);
     let reference = store(&mut world, list, ImageKind::Tagged).unwrap();
     world.deploy(spec(&reference));
@@ -69,17 +69,13 @@ fn each_node_gets_its_own_entry_of_a_list() {
 }
 
 #[test]
-fn a_list_is_placed_only_on_its_platforms_also_by_an_earlier_client() {
-    let mut world = cluster(NEWEST, &["aarch64", "armv7l"]);
+fn a_list_is_placed_only_on_its_platforms() {
+    let mut world = cluster(&["aarch64", "armv7l"]);
     store(&mut world, list_of(&["amd64", "arm", "arm64"], 1), ImageKind::Tagged).unwrap();
 
     let found = find(&world);
     let names = ["amd64", "armv6l", "armv7l", "armv8l", "arm64"];
     assert_eq!(found.node_platforms, names.map(|name| format!("linux/{name}")));
-    assert_eq!((found.os.as_str(), found.architecture.as_str()), ("linux", ""));
-
-    report(&mut world, 2, "s390x");
-    assert_eq!(find(&world).architecture, "arm64");
 }
 
 #[test]
@@ -98,7 +94,7 @@ fn the_id_of_a_list_depends_only_on_its_platforms_and_their_ids() {
 
 #[test]
 fn a_list_keeps_and_frees_the_blobs_of_all_its_platforms() {
-    let mut world = cluster(NEWEST, &[]);
+    let mut world = cluster(&[]);
     let old = store(&mut world, list_of(&["amd64", "arm64"], 1), ImageKind::Tagged).unwrap();
     world.deploy(spec(&old));
 
@@ -118,12 +114,9 @@ fn a_list_keeps_and_frees_the_blobs_of_all_its_platforms() {
 }
 
 #[test]
-fn an_invalid_list_and_a_low_feature_level_are_refused() {
-    let refusal = |level, list| {
-        store(&mut cluster(level, &[]), list, ImageKind::Tagged).unwrap_err().to_string()
-    };
+fn an_invalid_list_is_refused() {
+    let refusal = |list| store(&mut cluster(&[]), list, ImageKind::Tagged).unwrap_err().to_string();
     let valid = list_of(&["amd64", "arm64"], 1);
-    assert!(refusal(IMAGE_PLATFORMS - 1, valid.clone()).contains("needs feature level 7"));
 
     let many: Vec<_> = (0..=PLATFORMS_MAX).map(|number| format!("cpu{number}")).collect();
     let many: Vec<_> = many.iter().map(String::as_str).collect();
@@ -138,7 +131,7 @@ fn an_invalid_list_and_a_low_feature_level_are_refused() {
         (Manifest { layers: vec![blob(1)], ..valid }, "no platform, configuration or layer"),
         (too_large, "too large"),
     ] {
-        let refused = refusal(NEWEST, list);
+        let refused = refusal(list);
         assert!(refused.contains(why), "{refused}");
     }
 }
@@ -161,7 +154,7 @@ fn due_architectures(world: &World) -> Vec<String> {
 
 #[test]
 fn a_registry_image_is_copied_for_each_platform_that_it_shares_with_a_node() {
-    let mut world = cluster(NEWEST, &["x86_64", "x86_64", "s390x"]);
+    let mut world = cluster(&["x86_64", "x86_64", "s390x"]);
     let pinned = deploy_from_registry(&mut world, &["amd64", "arm64", "ppc64le"]);
     assert_eq!(due_architectures(&world), ["amd64"]);
     store(&mut world, image_for(&pinned, "amd64", 1), ImageKind::Copy).unwrap();
@@ -179,16 +172,4 @@ fn a_registry_image_is_copied_for_each_platform_that_it_shares_with_a_node() {
         assert_eq!(of(&of(&pinned).engine_name()), of(&pinned));
     }
     assert_eq!(select(&world.state, &pinned).unwrap().len(), 2);
-}
-
-#[test]
-fn below_the_level_a_registry_image_has_one_copy() {
-    let mut world = cluster(IMAGE_PLATFORMS - 1, &["x86_64", "aarch64"]);
-    let pinned = deploy_from_registry(&mut world, &["amd64", "arm64"]);
-    assert_eq!(due_architectures(&world), ["any"]);
-
-    store(&mut world, image_for(&pinned, "amd64", 1), ImageKind::Copy).unwrap();
-    store(&mut world, image_for(&pinned, "arm64", 2), ImageKind::Copy).unwrap();
-    assert!(due_architectures(&world).is_empty());
-    assert_eq!(world.state.stored_images().len(), 1);
 }

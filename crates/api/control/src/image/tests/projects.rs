@@ -94,7 +94,7 @@ impl Store {
 
 #[test]
 fn a_build_moves_the_tag_of_its_project_and_a_push_those_of_all() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     store.push(NAME, 1).unwrap();
     store.build("live", 2);
     let newest = store.build("trial", 3);
@@ -112,7 +112,7 @@ fn a_build_moves_the_tag_of_its_project_and_a_push_those_of_all() {
 
 #[test]
 fn a_project_without_a_tag_keeps_what_it_runs() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     let first = store.build("trial", 1);
     store.run("borrower", &first);
     store.run("puller", "web");
@@ -130,7 +130,7 @@ fn a_project_without_a_tag_keeps_what_it_runs() {
 
 #[test]
 fn a_project_that_builds_a_name_is_offered_only_the_single_build_of_a_deployed_one() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     let built = store.build("trial", 1);
     let consumer = asked_by("live");
     let builder = pb::FindImageRequest { has_build: true, ..asked_by("live") };
@@ -155,7 +155,7 @@ fn named(project: &str, builder: Builder) -> Source<'_> {
 #[test]
 fn a_stack_follows_a_checkout_until_it_builds_or_the_checkout_is_deployed() {
     let checkout = named("repo", Builder::Directory);
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     store.push(NAME, 1).unwrap();
     let first = store.build_from(checkout, 2);
     assert_eq!(store.version_in("live"), Some(2));
@@ -186,7 +186,7 @@ fn a_stack_follows_a_checkout_until_it_builds_or_the_checkout_is_deployed() {
 
 #[test]
 fn the_order_of_builds_does_not_depend_on_the_clock() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     let own = store.stage("live", 1).unwrap();
     let other = store.stage_from(named("repo", Builder::Directory), 2).unwrap();
 
@@ -199,17 +199,12 @@ fn the_order_of_builds_does_not_depend_on_the_clock() {
 }
 
 #[test]
-fn a_newer_build_of_a_named_undeployed_project_stops_a_deploy_with_every_client() {
-    let mut store = Store::at(NEWEST);
+fn a_newer_build_of_a_named_undeployed_project_stops_a_deploy() {
+    let mut store = Store::new();
     store.build("live", 1);
     let newer = store.build("ci", 2);
     assert!(store.refusal("", "").contains("--images-from ci"));
     assert!(meaning::refuse_passing_over(store.0.state(), "live", NAME).is_err());
-
-    let released = pb::FindImageRequest { source: None, ..asked_by("live") };
-    assert_eq!(store.find(&released).reference, "");
-    let plan = pb::FindImageRequest { has_build: true, ..released };
-    assert!(meaning::find(store.0.state(), &plan).is_err());
 
     store.build("live", 1);
     assert_eq!(store.refusal("", ""), "");
@@ -220,7 +215,7 @@ fn a_newer_build_of_a_named_undeployed_project_stops_a_deploy_with_every_client(
 
 #[test]
 fn a_build_that_goes_to_the_registry_does_not_stop_a_stack_that_pulls() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     store.run("live", "web");
     store.build_from(named("ci", Builder::Publisher), 1);
     assert_eq!((store.meaning("live"), store.refusal("", "").as_str()), (Meaning::Nothing, ""));
@@ -231,8 +226,8 @@ fn a_build_that_goes_to_the_registry_does_not_stop_a_stack_that_pulls() {
 
 #[test]
 fn a_build_of_unknown_naming_is_followed_but_never_replaces_an_own_one() {
-    let checkout = named("repo", Builder::Directory);
-    let mut store = Store::at(PROJECT_BUILDS);
+    let checkout = named("repo", Builder::Unknown);
+    let mut store = Store::new();
     let first = store.build_from(checkout, 1);
     store.run("live", &first);
     store.build_from(checkout, 2);
@@ -253,7 +248,7 @@ fn a_deploy_notices_that_another_build_has_replaced_its_own() {
             revision,
             ..named(project, Builder::Directory)
         };
-        let mut store = Store::at(NEWEST);
+        let mut store = Store::new();
         store.build_from(source(first, "ann", "aaaaaaa"), 1);
         assert_eq!(store.refusal("ann", "aaaaaaa"), "");
         store.build_from(source(second, "bob", "bbbbbbb"), 2);
@@ -275,7 +270,7 @@ fn a_deploy_notices_that_another_build_has_replaced_its_own() {
 
 #[test]
 fn a_layer_without_a_size_becomes_the_stored_one() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     store.push(NAME, 1).unwrap();
     let mut partial = manifest("other", 2);
     for layer in &mut partial.layers {
@@ -289,7 +284,7 @@ fn a_layer_without_a_size_becomes_the_stored_one() {
 
 #[test]
 fn a_staged_image_has_no_name_and_lasts_until_it_is_withdrawn_or_expires() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     let live = store.build("live", 1);
     let staged = store.stage("live", 2).unwrap();
     store.stage("trial", 3).unwrap();
@@ -312,7 +307,7 @@ fn a_staged_image_has_no_name_and_lasts_until_it_is_withdrawn_or_expires() {
 
 #[test]
 fn removing_a_name_leaves_no_older_tag_behind() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     store.push(NAME, 1).unwrap();
     let live = store.build("live", 2);
     store.run("live", &live);
@@ -325,7 +320,7 @@ fn removing_a_name_leaves_no_older_tag_behind() {
 
 #[test]
 fn a_copy_has_its_own_name_and_the_revision_of_the_original() {
-    let mut store = Store::at(NEWEST);
+    let mut store = Store::new();
     let mut request = pb::CopyBuildRequest {
         project: "live".to_owned(),
         name: "live-web".to_owned(),
@@ -342,11 +337,21 @@ fn a_copy_has_its_own_name_and_the_revision_of_the_original() {
 }
 
 #[test]
-fn a_build_needs_its_level_and_a_valid_project() {
-    let refused = Store::at(PROJECT_BUILDS - 1).stage("live", 1).unwrap_err().to_string();
-    assert!(refused.contains("needs feature level 6"), "{refused}");
+fn a_lookup_without_a_source_is_told_to_upgrade_swarmctl() {
+    let mut store = Store::new();
+    store.build("live", 1);
 
+    for project in ["live", ""] {
+        let outdated = pb::FindImageRequest { source: None, ..asked_by(project) };
+        let refusal = meaning::find(store.0.state(), &outdated).unwrap_err().to_string();
+        assert!(refusal.contains("hint: upgrade swarmctl"), "{refusal}");
+        assert_ne!(store.find(&asked_by(project)).reference, "");
+    }
+}
+
+#[test]
+fn a_build_needs_a_valid_project() {
     for project in ["", "a\nb", &"x".repeat(129)] {
-        assert!(Store::at(NEWEST).stage(project, 1).is_err(), "{project}");
+        assert!(Store::new().stage(project, 1).is_err(), "{project}");
     }
 }

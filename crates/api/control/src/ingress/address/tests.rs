@@ -28,19 +28,15 @@ struct Addresses {
 test_state::extends_world!(Addresses);
 
 impl Addresses {
-    /// Three entry nodes with a route, at a feature level.
-    fn at_level(feature_level: u32) -> Self {
-        let mut world = World::at_level(feature_level, 3);
+    /// Three entry nodes with a route.
+    fn new() -> Self {
+        let mut world = World::at_level(types::level::NEWEST, 3);
         world.make_entry_nodes();
         world.deploy(specs::service("web").with_route("a.example.com:80"));
 
         let mut addresses = Self { world };
         (1..=3).for_each(|node| addresses.report(node, AddressState::Standby));
         addresses
-    }
-
-    fn new() -> Self {
-        Self::at_level(FLOATING_ADDRESSES)
     }
 
     /// A cluster whose address is on node 1.
@@ -143,14 +139,6 @@ fn bad_requests_are_refused_with_their_cause() {
     (51..=65).for_each(|last| world.add(&format!("192.0.2.{last}"), None).unwrap());
     let error = world.add("192.0.2.66", None).unwrap_err().to_string();
     assert!(error.contains("can have 16"), "{error}");
-}
-
-#[test]
-fn nothing_about_addresses_is_stored_below_their_level() {
-    let mut world = Addresses::at_level(FLOATING_ADDRESSES - 1);
-    let error = world.add(ADDRESS, None).unwrap_err().to_string();
-    assert!(error.contains("needs feature level 4"), "{error}");
-    assert!(world.state.proxies().iter().all(|p| p.addresses.is_empty()));
 }
 
 #[test]

@@ -216,6 +216,7 @@ pub(super) fn target() -> Target {
         has_cluster_state: false,
         is_confirmed: true,
         is_read_only: false,
+        default_since: types::Timestamp::ZERO,
     }
 }
 

@@ -6,6 +6,8 @@ use types::node::OWN_AGENT_LABEL;
 
 use super::*;
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
 impl World {
     /// Adds a node that has not reported its volumes.
     pub(super) fn join_without_report(
@@ -75,7 +77,7 @@ fn no_member_takes_a_node_before_it_has_reported_after_a_recovery() {
 }
 
 #[test]
-fn no_member_takes_a_node_whose_report_is_from_a_level_without_records() {
+fn no_member_takes_a_node_whose_report_was_stored_without_records() {
     let mut world = World::with([]);
     for stored in world.state().clone().inventories().iter() {
         let mut inventory = Inventory::clone(stored);
@@ -96,7 +98,7 @@ fn no_member_takes_a_node_whose_report_is_from_a_level_without_records() {
 fn no_member_takes_a_new_node_before_its_first_report() {
     let mut world = World::with([spec("db", 5, "true")]);
 
-    let node = world.join_without_report("28.0.0", Some("0.5.0"));
+    let node = world.join_without_report("28.0.0", Some(VERSION));
     world.run();
     assert!(!world.nodes().contains(&node));
     let errors: String = world.state().tasks().iter().map(|task| &*task.status.err).collect();
@@ -111,7 +113,7 @@ fn no_member_takes_a_new_node_before_its_first_report() {
 #[test]
 fn a_waiting_member_does_not_name_a_node_that_could_not_take_it() {
     let mut world = World::with([]);
-    let unsuitable = world.join_without_report("28.0.0", Some("0.5.0"));
+    let unsuitable = world.join_without_report("28.0.0", Some(VERSION));
     let mut five = spec("db", 5, "true");
     five.task.placement.get_or_insert_default().constraints =
         vec![format!("node.id!={unsuitable}")];
@@ -125,9 +127,7 @@ fn a_waiting_member_does_not_name_a_node_that_could_not_take_it() {
 
 #[test]
 fn a_member_does_not_wait_for_a_node_that_never_reports() {
-    for (engine_version, swarmd_version) in
-        [("28.0.0", None), ("28.0.0", Some("0.2.0")), ("sim-0.5.0", Some("0.5.0"))]
-    {
+    for (engine_version, swarmd_version) in [("28.0.0", None), ("sim-1", Some(VERSION))] {
         let mut world = World::with([spec("db", 5, "true")]);
 
         let node = world.join_without_report(engine_version, swarmd_version);

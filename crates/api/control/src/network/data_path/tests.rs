@@ -26,8 +26,8 @@ fn key(n: u8) -> PublicKey {
 
 impl World {
     /// Creates a cluster with nodes numbered from 1. `nodes` says whether each can encrypt.
-    fn new(feature_level: u32, nodes: &[bool]) -> Self {
-        let mut world = test_state::World::at_level(feature_level, 0);
+    fn new(nodes: &[bool]) -> Self {
+        let mut world = test_state::World::at_level(types::level::NEWEST, 0);
         for (n, can_encrypt) in (1..).zip(nodes) {
             let mut description = NodeDescription::default();
             let plugins = &mut description.engine.plugins;
@@ -90,7 +90,7 @@ impl World {
 
 #[test]
 fn encryption_starts_when_all_nodes_that_are_up_reach_each_other() {
-    let mut world = World::new(3, &[true; 3]);
+    let mut world = World::new(&[true; 3]);
     assert!(world.set(true, false).unwrap());
     world.report(1, 1, None, &[2, 3]).unwrap();
     world.report(2, 2, None, &[1]).unwrap();
@@ -132,7 +132,7 @@ fn a_node_that_was_away_at_the_switch_may_send_cleartext_until_it_reports() {
         // The node has failed, but the leader has not noticed yet.
         (NodeState::Ready, true),
     ] {
-        let mut world = World::new(3, &[true; 3]);
+        let mut world = World::new(&[true; 3]);
         world.mark(3, before);
         world.set(true, force).unwrap();
         if !force {
@@ -153,7 +153,7 @@ fn a_node_that_was_away_at_the_switch_may_send_cleartext_until_it_reports() {
 
 #[test]
 fn a_node_that_cannot_encrypt_is_excluded_at_once_and_in_doubt_while_it_is_down() {
-    let mut world = World::new(3, &[true, false]);
+    let mut world = World::new(&[true, false]);
     world.mark(2, NodeState::Down);
     assert_eq!(world.doubts(), <_>::default());
     world.set(true, true).unwrap();
@@ -163,12 +163,8 @@ fn a_node_that_cannot_encrypt_is_excluded_at_once_and_in_doubt_while_it_is_down(
 }
 
 #[test]
-fn a_low_level_and_a_node_that_cannot_encrypt_are_refused() {
-    let mut old = World::new(2, &[true]);
-    for refusal in [old.set(true, true).err(), old.create_encrypted_network().err()] {
-        assert!(refusal.unwrap().to_string().contains("feature level 3"));
-    }
-    let mut world = World::new(3, &[true, false]);
+fn a_node_that_cannot_encrypt_is_refused() {
+    let mut world = World::new(&[true, false]);
     let refusal = world.set(true, false).unwrap_err().to_string();
     assert!(refusal.contains("wireguard-tools"), "{refusal}");
     assert!(world.set(true, true).unwrap() && must_encrypt(&world.state));
@@ -176,7 +172,7 @@ fn a_low_level_and_a_node_that_cannot_encrypt_are_refused() {
 
 #[test]
 fn a_rotation_waits_for_stopped_daemons_but_a_lost_key_does_not() {
-    let mut world = World::new(3, &[true; 2]);
+    let mut world = World::new(&[true; 2]);
     world.set(true, true).unwrap();
     world.report(1, 1, None, &[]).unwrap();
     assert!(world.report(2, 1, None, &[]).is_err());
@@ -207,7 +203,7 @@ fn a_rotation_waits_for_stopped_daemons_but_a_lost_key_does_not() {
 
 #[test]
 fn a_node_that_a_restore_has_forgotten_continues_its_rotation() {
-    let mut world = World::new(3, &[true; 2]);
+    let mut world = World::new(&[true; 2]);
     world.set(true, true).unwrap();
     world.edit(|draft, _| rotate_keys(draft)).unwrap();
     world.report(1, 1, None, &[]).unwrap();
@@ -220,7 +216,7 @@ fn a_node_that_a_restore_has_forgotten_continues_its_rotation() {
 
 #[test]
 fn a_rotation_in_a_restored_cluster_also_reaches_a_node_that_is_admitted_later() {
-    let mut world = World::new(types::level::NEWEST, &[true]);
+    let mut world = World::new(&[true]);
     let restored = Cluster { recoveries: 1, ..cluster(&world.state).unwrap() };
     world.edit(|draft, _| crud::update(draft, restored, State::clusters)).unwrap();
     world.set(true, true).unwrap();
@@ -234,13 +230,12 @@ fn a_rotation_in_a_restored_cluster_also_reaches_a_node_that_is_admitted_later()
 }
 
 #[test]
-fn an_encrypted_network_has_no_destination_without_a_key_and_older_nodes_get_no_keys() {
-    let mut world = World::new(3, &[true; 2]);
+fn an_encrypted_network_has_no_destination_without_a_key() {
+    let mut world = World::new(&[true; 2]);
     let network = world.create_encrypted_network().unwrap();
     assert_eq!(network.mtu(), 1370);
     world.report(1, 1, None, &[]).unwrap();
     let registry = Registry::new(&world.state);
-    assert_eq!(NodeSubscription::of_older_node(id(2)).updates(&registry), []);
     let mut attached = NodeNetworks::new(id(2));
     for news in NodeSubscription::new(id(2)).updates(&registry) {
         let sent = wire::convert::network_news((&news).into());
@@ -295,7 +290,7 @@ impl Machine {
 fn rotations_converge_despite_lost_nodes_restarts_and_new_leaders() {
     for seed in 0..100 {
         let (mut rng, mut fresh) = (SeededEntropy::new(seed), 10..);
-        let mut world = World::new(3, &[true; 3]);
+        let mut world = World::new(&[true; 3]);
         world.set(true, true).unwrap();
         let mut machines = [1, 2, 3].map(|n| Machine::boot(n, n));
         for _ in 0..150 {

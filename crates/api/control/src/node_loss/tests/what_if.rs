@@ -240,7 +240,7 @@ fn a_volume_that_awaits_its_first_backup_is_not_told_to_get_a_schedule() {
     world.deploy_on(2, db);
     let impact = world.loss_of(2, &managers(&[true]));
     assert!(impact.summary.ends_with("volume data has no backup"));
-    assert!(impact.remedy.ends_with("of data has not succeeded yet"));
+    assert!(impact.remedy.ends_with("has not succeeded yet; run `swarmctl volume backup data`"));
 }
 
 fn sleeping(spec: ServiceSpec) -> ServiceSpec {

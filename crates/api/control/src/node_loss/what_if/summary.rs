@@ -207,14 +207,17 @@ pub(super) fn remedy(
 pub(super) fn backup_remedy(state: &State, volume: &str) -> String {
     let mut schedules = volume_operations::health(state, state.time()).into_iter();
     if schedules.any(|status| status.volume == volume && !status.cron.is_empty()) {
-        return format!("the first scheduled backup of {volume} has not succeeded yet");
+        return format!(
+            "the first scheduled backup of {volume} has not succeeded yet; run `swarmctl volume \
+             backup {volume}`"
+        );
     }
 
     let mut targets = state.targets().iter();
     if targets.any(|target| target.is_confirmed && !target.is_read_only) {
         format!("set x-backup (x-pin: false for a cache), or run `swarmctl volume backup {volume}`")
     } else {
-        "add a backup target and set x-backup (x-pin: false for a cache)".to_owned()
+        "add a backup target (or set x-pin: false for a cache)".to_owned()
     }
 }
 

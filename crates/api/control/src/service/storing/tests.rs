@@ -6,8 +6,8 @@ use types::entropy::SeededEntropy;
 use types::service::{
     EndpointSpec, FailureAction, PortConfig, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
 };
-use types::task::{Placement, PlacementPreference};
-use types::{Cluster, ClusterId, ContainerSpec, ServiceMode};
+use types::task::Placement;
+use types::{ContainerSpec, ServiceMode};
 
 use super::*;
 use crate::service::{self, ServiceUpdate, rollback};
@@ -37,7 +37,7 @@ const PATHS: [Path; 7] = [
 /// Returns, for each of [`PATHS`], `x` if it refuses a spec that fails the check.
 fn expected(check: Check) -> &'static str {
     match check {
-        Check::Counts | Check::Fields | Check::Level => "xxxx...",
+        Check::Counts | Check::Fields => "xxxx...",
         Check::Image | Check::Scaling | Check::Policies => "xxxx...",
         Check::References | Check::Volumes => "xxxxxx.",
         Check::Routes => "xxxxxxx",
@@ -66,7 +66,6 @@ fn case(check: Check) -> Case {
     match check {
         Check::Counts => container(&mut faulty).env = vec!["A=1".to_owned(); 5_000],
         Check::Fields => container(&mut faulty).image = "Not An Image".to_owned(),
-        Check::Level => return case_at_oldest_level(app),
         Check::Immutable => faulty.mode = ServiceMode::Global,
         Check::References => {
             let port = PortConfig { target_port: 80, published_port: 8080, ..Default::default() };
@@ -108,17 +107,6 @@ fn case(check: Check) -> Case {
     world.deploy(other).unwrap();
     world.run();
     Case { state: world.state.clone(), faulty }
-}
-
-fn case_at_oldest_level(app: ServiceSpec) -> Case {
-    let mut faulty = app.clone();
-    let preferences = vec![PlacementPreference::Spread { descriptor: "node.id".to_owned() }];
-    faulty.task.placement = Some(Placement { preferences, ..Placement::default() });
-
-    let cluster = Cluster::new(ClusterId::MIN, Default::default());
-    let cluster = Cluster { feature_level: types::level::OLDEST, ..cluster };
-    let objects = [cluster.into(), Service::new(ServiceId::MIN, app).into()];
-    Case { state: test_state::state_with(Timestamp::ZERO, objects), faulty }
 }
 
 fn member(name: &str, volume: &str) -> ServiceSpec {

@@ -221,12 +221,3 @@ fn only_the_deployers_of_a_stack_read_the_subjects_of_its_commits() {
     assert_eq!(visible_subjects(Shop::with_source(), &deployer()), ["Fix it"; 2]);
     assert_eq!(visible_subjects(Shop::with_source(), &Principal::VIEWER), [""; 2]);
 }
-
-#[test]
-fn a_cluster_with_managers_of_an_earlier_release_stores_nothing_new() {
-    let older = || Shop::with_source_in(Shop::at_level(types::level::FORGES - 1));
-    assert_eq!(visible_subjects(older(), &deployer()), [""; 2]);
-
-    let refused = older().move_to("https://git.example.com/acme/ops", Some(gitea("word")));
-    assert!(refused.unwrap_err().to_string().contains("feature level"));
-}

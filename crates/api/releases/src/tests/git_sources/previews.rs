@@ -25,11 +25,7 @@ struct Team {
 
 impl Team {
     fn new() -> Self {
-        Self::in_shop(Shop::new())
-    }
-
-    fn in_shop(shop: Shop) -> Self {
-        let mut shop = Shop::with_source_in(shop);
+        let mut shop = Shop::with_source();
         shop.deploy_commit('a', &[spec("web", "web:1")]);
         Self { shop, heads: main_at('a'), dates: git::CommitDates::new() }
     }
@@ -387,44 +383,23 @@ fn the_hold_of_a_preview_is_accepted_apart_from_that_of_its_stack() {
 }
 
 #[test]
-fn the_previews_of_an_earlier_level_stay_and_those_that_it_has_refused_get_their_turn() {
-    let mut team = Team::in_shop(Shop::at_level(types::level::TEAM_PREVIEWS - 1));
+fn previews_that_are_stored_without_a_queue_keep_their_places() {
+    let mut team = Team::new();
     for name in ["1", "2", "3", "4", "5"] {
         team.push(name);
     }
     assert_eq!(team.work().len(), 5);
-    team.push("6");
-    let run = team.begin();
-    assert!(!run.holds_lacking);
-    team.shop.end_job(&run, Outcome::Held(Hold::Files, String::new()));
-    assert_eq!(team.shop.git_source().progress.queue, <_>::default());
 
-    team.shop.0.act(Action::Raise { level: types::level::TEAM_PREVIEWS }).unwrap();
+    let mut source = types::git::GitSource::clone(&team.shop.git_source());
+    source.progress.queue = <_>::default();
+    team.shop.0.update(source).unwrap();
+
     assert!(team.work().is_empty());
-    team.push("7");
+    team.push("6");
     assert!(team.work().is_empty());
 
     team.take_down("feature/1");
-    team.take_down("feature/2");
-    assert_eq!(team.work(), ["7", "6"]);
-}
-
-#[test]
-fn below_the_level_a_new_preview_reads_the_variables_of_its_stack_only_by_the_grant() {
-    let mut team = Team::in_shop(Shop::at_level(types::level::TEAM_PREVIEWS - 1));
-    let stack = "shop".to_owned();
-    let open = pb::OpenPreviewRequest { stack, name: "7".into(), dry_run: true, ..<_>::default() };
-
-    for (is_granted, expected) in [(false, ""), (true, "shop")] {
-        let has_variables = Some(is_granted);
-        let grant =
-            pb::GrantPreviewsRequest { stack: "shop".into(), has_variables, ..<_>::default() };
-        let described = team.shop.edit(&ADMIN, |draft, entropy| {
-            stack_copies::grant(draft, &grant, entropy)?;
-            stack_copies::open_preview(draft, &open, (&ADMIN, "ann"), entropy)
-        });
-        assert_eq!(described.unwrap().variables_of, expected);
-    }
+    assert_eq!(team.work(), ["6"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Fallbacks for what older releases have stored.
+//! Lets admins take back a repository that the record of a stack should never have listed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use types::image::Manifest;
 
 /// Returns the stack that loses a repository through an admin's push, given the state after it.
 ///
-/// Release 0.3.0 recorded the repositories of privileged services too. Admins take such a one back
-/// as soon as it has no image but the pushed one and those that these services already have.
+/// Stored by 0.3.0, a record may list the repositories of privileged services too. Admins take such
+/// a one back as soon as it has no image but the pushed one and those that these services have.
 pub(crate) fn reclaimed_from<'a>(state: &'a State, pushed: &Manifest) -> Option<&'a Arc<Stack>> {
     let repository = repository_of(pushed);
     let stack = images::recorded_in(state, &repository)?;

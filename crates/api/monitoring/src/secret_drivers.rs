@@ -1,11 +1,11 @@
-//! Finds the problems that only older releases can have stored.
+//! Finds the stored secrets that have a driver, which no new secret can have.
 
 use cluster_state::State;
 use wire::swarm::v1::Problem;
 
 use crate::problem::problem;
 
-/// Reports the secrets with a driver that earlier releases accepted.
+/// Reports the secrets with a driver.
 pub(crate) fn secrets_with_drivers(state: &State) -> impl Iterator<Item = Problem> {
     let secrets = state.secrets().iter();
     secrets.filter(|s| s.spec.driver.is_some()).map(|secret| {
