@@ -371,6 +371,24 @@ impl Cluster {
         Ok(())
     }
 
+    /// Stops all nodes, and starts them with this build. That is how a cluster of any release can
+    /// be upgraded.
+    ///
+    /// # Errors
+    /// If the programs do not build, or a node does not stop or does not become ready.
+    pub fn upgrade_at_once(&mut self) -> anyhow::Result<()> {
+        let nodes = 0..self.nodes.len();
+        for node in nodes.clone().rev() {
+            self.stop(node)?;
+        }
+
+        self.install(&Binaries::built()?);
+        for node in nodes.clone() {
+            self.start(node, &["run"])?;
+        }
+        nodes.into_iter().try_for_each(|node| self.ready(node).map(drop))
+    }
+
     /// Restarts a stopped node from its state directory, and waits until it is ready.
     ///
     /// # Errors

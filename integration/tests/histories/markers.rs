@@ -26,10 +26,9 @@ const START: &str = "tags fixed|fixed|unique ; build new dir|shop ; deploy new s
 
 const STEPS: &[&str] = &[
     "build new dir|dir|shop|ci ; deploy new stack-deploy|up|no-build|rebuild|update|never|docker",
-    "build new|0.6.0|0.5.0 dir|shop|ci ; deploy new|0.6.0|0.5.0 stack-deploy|up|no-build|update",
-    "build 0.6.0 dir|shop|ci ; deploy 0.6.0 stack-deploy|up|no-build|rebuild|update",
-    "build 0.5.0 dir|shop ; deploy 0.5.0 stack-deploy|up|no-build|rebuild|update",
-    "build new dir|shop ; staging ; deploy new|0.6.0 stack-deploy|up|no-build|update",
+    "build new|last dir|shop|ci ; deploy new|last stack-deploy|up|no-build|update",
+    "build last dir|shop|ci ; deploy last stack-deploy|up|no-build|rebuild|update",
+    "build new dir|shop ; staging ; deploy new|last stack-deploy|up|no-build|update",
     "build new dir|shop ; rival dir|shop|ci ; deploy new stack-deploy|up|no-build",
     "rollback",
     "tags fixed|fixed|unique",
@@ -41,9 +40,9 @@ const BUILDER_STEPS: &[&str] =
 
 /// Histories that have shown a fault. Each follows a first deploy from the checkout.
 const REGRESSIONS: [&str; 6] = [
-    "build new dir; deploy new stack-deploy; build 0.6.0 dir; deploy 0.6.0 no-build",
+    "build new dir; deploy new stack-deploy; build last dir; deploy last no-build",
     "build new dir; deploy new no-build; rollback; build new dir; deploy new update",
-    "build new ci; deploy new stack-deploy; deploy 0.6.0 stack-deploy; deploy 0.6.0 update",
+    "build new ci; deploy new stack-deploy; deploy last stack-deploy; deploy last update",
     "build new shop; rival shop; deploy new stack-deploy",
     "build new shop; builder remote; build new shop; deploy new up; builder silent; build new shop",
     "build new shop; builder crowded; build new shop; deploy new no-build",
@@ -199,8 +198,7 @@ fn flag_for(project: &str) -> String {
 fn programs(client: &str) -> Result<Binaries> {
     let released = match client {
         "new" => None,
-        "0.6.0" => Release::V0_6_0.programs()?,
-        "0.5.0" => Release::V0_5_0.programs()?,
+        "last" => Release::LAST.programs()?,
         _ => bail!("there is no such client"),
     };
     released.map_or_else(Binaries::built, Ok)

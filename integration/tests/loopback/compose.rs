@@ -169,7 +169,7 @@ fn the_label_of_an_external_volume_alone_replaces_no_task() -> Result<()> {
     let file =
         "services: {a: {image: a, volumes: ['data:/data']}}\nvolumes: {data: {external: true}}";
     shop.deploy(&deploy, file)?.ok()?;
-    // Recreate the service without the label, as release 0.2.0 did.
+    // Recreate the service without the label, as a stored service may be.
     shop.run("service rm -d shop_a")?.ok()?;
     let commands = shop.run(&format!("{deploy} --dry-run"))?.ok()?;
     let create = commands.lines().last().unwrap_or_default();

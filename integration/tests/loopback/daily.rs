@@ -1,7 +1,7 @@
 //! `compose stop`, `start`, `restart`, `kill`, `rm`, `run` and `ls`, as far as they need no engine.
 
 use anyhow::Result;
-use integration::{Binaries, Cluster, Output, Release};
+use integration::{Cluster, Output};
 
 use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
@@ -109,28 +109,6 @@ fn a_one_off_command_changes_no_service_and_is_no_part_of_the_project() -> Resul
     compose(cluster, "run --dry-run web")?.refused(2)?;
     compose(cluster, "down -t 1")?.ok()?;
     assert_eq!(ctl(cluster, "service ls -q")?.ok()?, "");
-    Ok(())
-}
-
-#[test]
-#[ignore = "soak: needs the programs of a release"]
-fn an_older_cluster_restarts_services_and_refuses_what_it_could_not_keep() -> Result<()> {
-    let (Some(old), new) = (Release::V0_3_0.programs()?, Binaries::built()?) else {
-        return Ok(());
-    };
-    let cluster = &mut Cluster::loopback("sim")?;
-    cluster.install(&old);
-    cluster.form(1, 0)?;
-    cluster.install(&new);
-    std::fs::write(cluster.dir().join("compose.yaml"), PROJECT)?;
-    for line in ["up -d --pull never", "restart db", "start", "pull", "exec web true"] {
-        compose(cluster, line)?.ok()?;
-    }
-    for line in ["stop", "restart -t 1", "run web", "run -d web"] {
-        assert_has(compose(cluster, line)?.refused(1)?, "needs feature level 4");
-    }
-    assert_eq!(status(cluster)?, "running(4)\n");
-    compose(cluster, "down -t 1")?.ok()?;
     Ok(())
 }
 

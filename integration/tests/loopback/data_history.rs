@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use integration::{Binaries, Cluster, Output, Release, Role, program_or_skip};
+use integration::{Cluster, Output, Role, program_or_skip};
 
 use crate::commands::assert_has;
 
@@ -294,46 +294,6 @@ fn a_dead_target_holds_back_neither_the_worst_day_nor_its_own_removal() -> Resul
 
     // The listing that the recovery has given up is still running.
     shop.ok("backup target rm spare").map(drop)
-}
-
-#[test]
-#[ignore = "soak: runs restic many times, and waits for a node to be down"]
-fn backups_and_restores_of_an_agent_of_0_6_0_take_their_place_in_the_history() -> Result<()> {
-    let (Some(old), Some(mut shop)) = (Release::V0_6_0.programs()?, Shop::new()?) else {
-        return Ok(());
-    };
-    shop.cluster.install(&old);
-    shop.add_worker()?;
-    shop.cluster.install(&Binaries::built()?);
-    shop.deploy("db:1")?;
-    let good = shop.back_up(1, "good")?;
-    shop.back_up(1, "mistake")?;
-
-    // The old agent leaves no marker, so only the leader knows of this restore.
-    shop.ok(&format!("volume restore shop_data --snapshot {good}"))?;
-    shop.lose_worker()?;
-    shop.ok("node recover --yes n2")?;
-    assert_eq!(shop.rows(0)?, "good");
-
-    // A backup without a number follows one that has one.
-    shop.back_up(0, "numbered")?;
-    shop.cluster.install(&old);
-    shop.cluster.resume(1)?;
-    shop.cluster.install(&Binaries::built()?);
-    shop.wait_until("node ls --format={{.Status}}", |listed| !listed.contains("Down"))?;
-    shop.ok("volume restore shop_data --node n2")?;
-    assert_eq!(shop.rows(1)?, "numbered");
-    let unnumbered = shop.back_up(1, "unnumbered")?;
-    ensure!(shop.ok("backup ls -q shop_data")?.starts_with(&unnumbered));
-
-    // After its upgrade, the agent has no record beside the volume, which is not a setback.
-    shop.cluster.stop(1)?;
-    shop.cluster.resume(1)?;
-    shop.wait_until("node ls --format={{.Status}}", |listed| listed == "Ready\nReady\n")?;
-    let upgraded = shop.back_up(1, "upgraded")?;
-    ensure!(shop.ok("backup ls -q shop_data")?.starts_with(&upgraded));
-    assert_has(shop.ok("backup status --format={{.Volume}}={{.Status}}")?, "shop_data=ok");
-    Ok(())
 }
 
 #[test]

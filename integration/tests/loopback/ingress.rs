@@ -5,11 +5,10 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration::{Binaries, Cluster, Release, Role, program_or_skip};
+use integration::{Cluster, program_or_skip};
 
 use crate::advice::ingress::{PORTS, sh};
 use crate::commands::{assert_has, ctl};
-use crate::managers::{raise_level, wait_newest_level};
 use crate::support::reserve_port;
 
 const SLOW: Duration = Duration::from_secs(60);
@@ -162,35 +161,4 @@ async fn a_grpc_client_gets_answers_errors_and_streams_through_the_hop() -> Resu
     watcher.wait()?;
     ensure!(is_open, "{}", sh(cluster, "cat events")?);
     followed
-}
-
-#[test]
-#[ignore = "soak: runs the programs of a release"]
-fn nodes_of_0_2_0_get_no_routes_and_no_routed_tasks_until_they_are_upgraded() -> Result<()> {
-    let (Some(old), Some(_)) = (Release::V0_2_0.programs()?, program_or_skip("busybox")?) else {
-        return Ok(());
-    };
-    let (mut cluster, new) = (Cluster::loopback("process")?, Binaries::built()?);
-    let upgrade = |cluster: &mut Cluster, node| {
-        cluster.stop(node)?;
-        cluster.resume(node)
-    };
-    cluster.install(&old);
-    cluster.form(1, 1)?;
-    cluster.install(&new);
-    assert_has(ctl(&cluster, "ingress enable")?.refused(1)?, "not offered");
-    cluster.join(0, Role::Worker, &[])?;
-    upgrade(&mut cluster, 0)?;
-    assert_has(ctl(&cluster, "ingress enable")?.refused(1)?, "feature level");
-    raise_level(&cluster, 0)?;
-    wait_newest_level(&cluster, 0)?;
-    enable(&cluster, "")?;
-    let port = reserve_port()?;
-    create_web(&cluster, port.local_addr()?.port(), "--constraint node.hostname==n2")?;
-    wait_output(&cluster, "service ps --no-trunc web", "no suitable node")?;
-    wait_output(&cluster, "task explain web.1", "needs swarmd 0.3.0")?;
-    println!("{}", ctl(&cluster, "ingress status")?.ok()?);
-    ensure!(TcpStream::connect((cluster.node(1).address.as_str(), 18_443)).is_err());
-    upgrade(&mut cluster, 1)?;
-    (0..3).try_for_each(|node| wait_printed(&cluster, &curl(&cluster, node, PAGE), "for=127."))
 }

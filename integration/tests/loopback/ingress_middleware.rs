@@ -1,9 +1,7 @@
 //! Protected routes and Traefik's labels, with real clients in front of host processes.
 
 use anyhow::{Result, ensure};
-use integration::{
-    Binaries, Cluster, Docker, Problems, Release, Role, expect_problems, program_or_skip,
-};
+use integration::{Cluster, Docker, Problems, expect_problems, program_or_skip};
 
 use crate::advice::ingress::sh;
 use crate::commands::{assert_has, ctl};
@@ -188,36 +186,6 @@ fn another_proxy_may_have_the_https_port_beside_the_entry_nodes() -> Result<()> 
     let everywhere = cluster.ctl(0, &["ingress", "enable", "--constraint", ""])?;
     assert_has(everywhere.err, "publishes port 18443");
     Ok(())
-}
-
-#[test]
-#[ignore = "soak: runs the programs of a release"]
-fn an_entry_node_of_0_3_0_never_serves_a_protected_host() -> Result<()> {
-    let Some(old) = Release::V0_3_0.programs()? else {
-        return Ok(());
-    };
-    let Some(mut cluster) = cluster(0, "--constraint node.role==manager")? else {
-        return Ok(());
-    };
-    cluster.install(&old);
-    cluster.join(0, Role::Worker, &[])?;
-    cluster.install(&Binaries::built()?);
-    let port = reserve_port()?;
-    let port = port.local_addr()?.port();
-    let login = format!("-u ann:secret {PAGE}");
-    create_web(&cluster, port, "--constraint node.role==worker")?;
-    protect(&cluster, port, &format!("basic-auth={USER}"))?.ok()?;
-    wait_printed(&cluster, &curl(&cluster, 0, PAGE), "a login is required")?;
-    wait_printed(&cluster, &curl(&cluster, 0, &login), "for=127.")?;
-
-    cluster.ctl_ok(0, &["ingress", "enable", "--constraint", ""])?;
-    wait_printed(&cluster, &curl(&cluster, 1, PAGE), "no task is available")?;
-    wait_output(&cluster, "route ls --no-trunc", "n2 needs swarmd 0.4.0")?;
-    let more = format!("service update -d --route-add b.localhost:{port},compress web");
-    assert_has(ctl(&cluster, &more)?.err, "0.4.0 on the entry node n2");
-    cluster.stop(1)?;
-    cluster.resume(1)?;
-    wait_printed(&cluster, &curl(&cluster, 1, PAGE), "a login is required")
 }
 
 #[test]

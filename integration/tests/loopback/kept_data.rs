@@ -1,7 +1,7 @@
 //! No entrance separates a service from its data or its protection without saying so.
 
 use anyhow::Result;
-use integration::{Binaries, Cluster, Docker, Output, Release};
+use integration::{Cluster, Docker, Output, Release};
 
 use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
@@ -137,37 +137,6 @@ fn the_docker_cli_keeps_what_it_cannot_express_and_swarmctl_can_end_it() -> Resu
 }
 
 #[test]
-#[ignore = "soak: needs the programs of a release"]
-fn earlier_clients_change_no_mount_that_the_file_has_not_changed() -> Result<()> {
-    let project = PROJECT.replace("'data:/data'", "'data:/data', './app.db:/app.db:rw'");
-    let backup = "services:\n  backup: {image: a, volumes: ['./files:/backup']}";
-
-    // Release 0.3.0 refuses a directory inside another.
-    let with_parent = project.replace("services:", backup);
-    for (release, file) in [(Release::V0_3_0, &project), (Release::V0_4_0, &with_parent)] {
-        let Some(old) = release.programs()? else {
-            return Ok(());
-        };
-        let cluster = &mut cluster_with(1)?;
-        write(cluster, &project)?;
-        std::fs::write(cluster.dir().join("shop/app.db"), "rows")?;
-        up(cluster, &project, "")?;
-        let before = mounts(cluster)?;
-
-        cluster.install(&old);
-        let said = up(cluster, file, "")?;
-        for loss in ["stays behind", "loses its limit", "loses its pinning"] {
-            assert!(!said.contains(loss), "{said}");
-        }
-
-        cluster.install(&Binaries::built()?);
-        assert_eq!(mounts(cluster)?, before);
-        assert_has(ctl(cluster, "service inspect shop_db")?.ok()?, "swarm.volume.image");
-    }
-    Ok(())
-}
-
-#[test]
 fn a_refusal_names_the_kept_protection_and_the_label_that_ends_it() -> Result<()> {
     if !Docker::is_installed()? {
         return Ok(());
@@ -200,9 +169,10 @@ fn stack_deploy_keeps_the_volume_of_a_project_directory_every_time() -> Result<(
     Ok(())
 }
 
+/// Stored by 0.3.0 and 0.4.0, mounts lack labels that a deploy sets today.
 #[test]
 #[ignore = "soak: needs the programs of a release"]
-fn an_upgrade_restarts_nothing_and_the_earlier_client_can_still_end_protection() -> Result<()> {
+fn an_upgrade_restarts_nothing() -> Result<()> {
     let more = "'data:/data', './app.ini:/app.ini:rw', '../uploads:/uploads', /cache";
     let project = PROJECT.replace("'data:/data'", more);
 
@@ -213,28 +183,15 @@ fn an_upgrade_restarts_nothing_and_the_earlier_client_can_still_end_protection()
         let cluster = &mut Cluster::loopback("sim")?;
         cluster.install(&old);
         cluster.form(1, 0)?;
-        ctl(cluster, "cluster update --feature-level=hold")?.ok()?;
         write(cluster, &project)?;
         std::fs::write(cluster.dir().join("shop/app.ini"), "a")?;
         up(cluster, &project, "")?;
 
-        cluster.stop(0)?;
-        cluster.install(&Binaries::built()?);
-        cluster.resume(0)?;
+        cluster.upgrade_at_once()?;
         assert_has(up(cluster, &project, "")?, "unchanged service shop_db");
 
-        cluster.install(&old);
-        assert_has(up(cluster, &project, "")?, "unchanged service shop_db");
-        let shared = project.replace("x-exclusive: true", "");
-        assert_has(up(cluster, &shared, "--dry-run")?, "loses its limit of one writer");
-        ctl(cluster, "service update --mount-add src=shop_data,dst=/data shop_db")?.ok()?;
-        assert!(!format!("{:?}", mounts(cluster)?).contains("exclusive"));
-
-        // The level is held, so the answer is given but not stored.
-        cluster.install(&Binaries::built()?);
         let renamed = project.replace("data:/data", "other:/data");
         assert_has(up(cluster, &renamed, "")?, "stays behind in volume shop_data");
-        assert!(!alerts(cluster)?.contains("volume-unmounted"));
     }
     Ok(())
 }

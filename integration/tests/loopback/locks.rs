@@ -172,9 +172,10 @@ fn managers_follow_the_key_through_absence_promotion_and_demotion() -> Result<()
     cluster.resume(2)
 }
 
+/// Stored by 0.1.0, the log and the snapshots are not encrypted.
 #[test]
-fn raising_the_feature_level_encrypts_the_state_of_0_1_0() -> Result<()> {
-    let (Some(old), new) = (Release::V0_1_0.programs()?, Binaries::built()?) else {
+fn an_upgrade_encrypts_a_state_in_plain_text() -> Result<()> {
+    let Some(old) = Release::V0_1_0.programs()? else {
         return Ok(());
     };
     let mut cluster = Cluster::loopback("sim")?;
@@ -182,25 +183,23 @@ fn raising_the_feature_level_encrypts_the_state_of_0_1_0() -> Result<()> {
     cluster.form(1, 0)?;
     cluster.ctl_ok(0, &["cluster", "update", "--snapshot-interval=3"])?;
     (0..5).try_for_each(|n| write(&cluster, 0, &format!("canary{n}")))?;
-    cluster.stop(0)?;
-    cluster.install(&new);
-    cluster.resume(0)?;
-    let output = cluster.ctl(0, &["cluster", "update", "--autolock"])?;
-    let hint = advice("{SEALED_STORAGE}; `swarmctl cluster status` shows");
-    let status = hint.printed_in(&output.refused(1)?)?.run(&mut cluster, 0)?;
-    ensure!(status.contains("level 1, rises when"), "{status}");
     let dir = cluster.node(0).state_dir.clone();
-    ensure!(!dir.join("keys").exists());
     let retired = dir.join("raft.retired-1");
     std::fs::create_dir_all(retired.join("log"))?;
-    crate::managers::raise_level(&cluster, 0)?;
+
+    cluster.upgrade_at_once()?;
     wait_resealed(&cluster, 0, 1)?;
     cluster.kill(0)?;
-    ensure!(!contains_text(&dir, "canary")? && !contains_text(dir.join("raft"), "PRIVATE KEY")?);
+    let log = dir.join("raft");
+    ensure!(!contains_text(&log, "canary")? && !contains_text(&log, "PRIVATE KEY")?);
     cluster.resume(0)?;
     let second = cluster.join(0, Role::Manager, &[])?;
     ensure!(configs(&cluster, second)?.len() == 5);
     ensure!(retired.exists(), "an upgrade removed what was set aside");
     cluster.ctl_ok(0, &["cluster", "update", "--autolock"])?;
-    cluster.wait("the lock to remove it", SOON, |_| Ok((!retired.exists()).then_some(())))
+
+    // The backup from before the migration is in plain text too.
+    cluster.wait("the lock to remove both", SOON, |_| {
+        Ok((!retired.exists() && !contains_text(&dir, "canary")?).then_some(()))
+    })
 }

@@ -172,7 +172,7 @@ fn the_hints_about_a_lost_node_lead_to_a_running_service_and_a_removed_node() ->
     assert_has(refused, "volume shop_sessions has no backup");
     ensure!(places(cluster, "shop_redis")?.is_empty());
 
-    advice("or run `swarmctl service update --detach --constraint-rm '{quoted}' {service}`,")
+    advice("or run `swarmctl service update --detach --constraint-rm {quoted} {service}`,")
         .printed_in(&preview)?
         .run(cluster, 0)?;
     let examined = ctl(cluster, "doctor")?.out;

@@ -6,10 +6,9 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use image_archive::Hasher;
-use integration::{Binaries, Cluster, Problems, Release, expect_problems};
+use integration::{Cluster, Problems, expect_problems};
 use serde_json::{Value, json};
 
-use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
 use crate::support::SOON;
 
@@ -194,35 +193,5 @@ fn a_list_that_0_6_0_has_deployed_still_deploys() -> Result<()> {
 
     let planned = up("linux/arm64, linux/amd64", "--dry-run")?;
     assert_has(planned, "would build and push image web for linux/amd64, linux/arm64");
-    Ok(())
-}
-
-#[test]
-fn a_manager_of_0_6_0_gets_no_image_for_several_platforms() -> Result<()> {
-    let Some(released) = Release::V0_6_0.programs()? else { return Ok(()) };
-    let mut cluster = Cluster::loopback_with(released, "sim")?;
-    cluster.form(1, 0)?;
-    cluster.install(&Binaries::built()?);
-
-    let file = archive(&cluster, &["arm64", "amd64"], true)?;
-    let push = format!("image push --file {file} --platform linux/amd64,linux/arm64");
-    let refusal = ctl(&cluster, &push)?.refused(1)?;
-    let look = advice(
-        "needs feature level {IMAGE_PLATFORMS}\nhint: upgrade all managers, and see \
-         `swarmctl cluster status`",
-    );
-    assert_has(look.printed_in(&refusal)?.run(&mut cluster, 0)?, "level 6");
-    assert_eq!(stored(&cluster)?, "");
-
-    archive(&cluster, &["amd64"], true)?;
-    let build = "{platforms: [linux/arm64, linux/amd64]}";
-    let warning = up_with_build(&cluster, build, "scale: 0", "-d")?;
-    assert_has(&warning, "built only for linux/amd64");
-    let look = advice(
-        "need feature level {IMAGE_PLATFORMS}\nhint: upgrade all managers, and see \
-         `swarmctl cluster status`",
-    );
-    assert_has(look.printed_in(&warning)?.run(&mut cluster, 0)?, "level 6");
-    assert_has(ctl(&cluster, "service ls")?.ok()?, "shop_web");
     Ok(())
 }

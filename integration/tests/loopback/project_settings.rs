@@ -1,7 +1,6 @@
 //! A project has the `x-preview` of its last deploy or rollback, whichever services that named.
 
 use anyhow::Result;
-use integration::{Binaries, Release};
 
 use crate::users::Site;
 
@@ -21,15 +20,14 @@ fn check_login(site: &Site, name: &str) -> Result<()> {
 }
 
 /// A deployer deploys the project, and then `web` alone with another login.
-fn site_with_two_logins(client: &Binaries) -> Result<Site> {
-    let mut site = Site::new()?;
+fn site_with_two_logins() -> Result<Site> {
+    let site = Site::new()?;
     std::fs::write(site.cluster.dir().join("compose.yaml"), SHOP)?;
     site.ok(
         "root user token ci > ci.token; root stack grant shop --preview-domain pr.example.com",
     )?;
     site.eventually("as ci user whoami")?;
 
-    site.cluster.install(client);
     site.ok("export LOGIN=first; as ci compose up -d; LOGIN=second; as ci compose up -d web")?;
     site.ok("as ci service scale -d shop_worker=1; as ci service scale -d shop_worker=0")?;
     Ok(site)
@@ -37,7 +35,7 @@ fn site_with_two_logins(client: &Binaries) -> Result<Site> {
 
 #[test]
 fn the_last_deploy_or_rollback_decides_even_if_it_changes_no_service() -> Result<()> {
-    let site = site_with_two_logins(&Binaries::built()?)?;
+    let site = site_with_two_logins()?;
     check_login(&site, "second")?;
 
     // The worker still has these settings. The repetition must not start another release.
@@ -50,12 +48,4 @@ fn the_last_deploy_or_rollback_decides_even_if_it_changes_no_service() -> Result
 
     site.ok("sed -i /x-preview/d compose.yaml; as ci compose up -d web")?;
     site.ok("as ci compose --preview 7 up -d").map(drop)
-}
-
-#[test]
-fn a_client_of_0_6_0_sets_them_too() -> Result<()> {
-    let Some(old) = Release::V0_6_0.programs()? else {
-        return Ok(());
-    };
-    check_login(&site_with_two_logins(&old)?, "second")
 }

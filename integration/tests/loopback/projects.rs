@@ -393,47 +393,30 @@ fn a_deploy_that_was_suspended_during_its_build_does_not_replace_a_later_one() -
     Ok(())
 }
 
+/// Stored by 0.5.0, the builds of all projects share one tag.
 #[test]
-fn projects_stay_apart_through_an_upgrade_from_0_5_0() -> Result<()> {
+fn projects_stay_apart_through_an_upgrade() -> Result<()> {
     let Some(old) = Release::V0_5_0.programs()? else {
         return Ok(());
     };
-    let new = Binaries::built()?;
     let mut team = Team::with_managers_of(old.clone())?;
-
-    // With the old leader, the tag is shared, so the project builds its image again.
-    let main = team.ship("live", "main")?;
-    team.commit("branch")?;
-    assert_has(team.ok("compose -p trial up -d --build")?, "project live also uses image web");
-    assert_has(team.ends(1, "compose -p live up -d --images-from trial")?, "feature level 6");
-    team.commit("main")?;
-    team.ok("compose -p live up -d")?;
-    assert_eq!(team.image("live")?, main);
-
     team.swarmctl = old.swarmctl();
+    let main = team.ship("live", "main")?;
     let stored_by_old = team.ship("trial", "old")?;
-    team.swarmctl = new.swarmctl();
-    team.cluster.stop(0)?;
-    team.cluster.install(&new);
-    team.cluster.resume(0)?;
-    team.cluster.wait("level 6", SOON, |_| {
-        let raised = team.ok("cluster update --feature-level=6");
-        Ok(raised.and_then(|_| team.ok("compose -p x up --dry-run --images-from trial")).ok())
-    })?;
 
+    team.cluster.upgrade_at_once()?;
+    team.swarmctl = Binaries::built()?.swarmctl();
     assert_has(team.ok("compose -p live up -d")?, "may be a build of project trial");
     assert_eq!(team.image("live")?, main);
 
-    // The old client gets the newest build of all projects, which the leader refuses.
     assert_ne!(team.ship("trial", "new")?, stored_by_old);
     team.ok("compose -p live up -d")?;
-    team.swarmctl = old.swarmctl();
-    assert_has(team.ends(1, "compose -p live up -d")?, "that project trial has built");
     assert_eq!(team.image("live")?, main);
 
-    let built_by_old = team.ship("live", "fix")?;
-    team.swarmctl = new.swarmctl();
-    team.ok("compose -p live up -d")?;
-    assert_eq!(team.image("live")?, built_by_old);
+    // The old client would take the newest build of all projects.
+    team.swarmctl = old.swarmctl();
+    assert_has(team.ends(1, "compose -p live up -d")?, "upgrade swarmctl");
+    team.swarmctl = Binaries::built()?.swarmctl();
+    assert_eq!(team.image("live")?, main);
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Second deploys that Docker Compose accepts, and first ones that would do harm.
 
 use anyhow::Result;
-use integration::{Cluster, Output, Problems, Release, Role, expect_problems};
+use integration::{Cluster, Output, Problems, expect_problems};
 
 use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
@@ -102,35 +102,6 @@ fn a_member_is_added_to_a_running_service_and_removed_again() -> Result<()> {
     assert_has(labels()?, "service:shop_app");
     up(&cluster, "shop", separate, "")?.ok()?;
     assert!(!labels()?.contains("network-mode"));
-    Ok(())
-}
-
-#[test]
-#[ignore = "soak: needs the programs of a release"]
-fn release_0_3_0_never_runs_a_member() -> Result<()> {
-    let Some(old) = Release::V0_3_0.programs()? else {
-        return Ok(());
-    };
-    let mut cluster = manager()?;
-    cluster.install(&old);
-    let worker = cluster.join(0, Role::Worker, &[])?;
-    let worker = cluster.node(worker).name.clone();
-    cluster.install(&integration::Binaries::built()?);
-    let flags = format!("--detach --no-resolve-image --constraint node.hostname=={worker}");
-    let line = format!("service create {flags} --name vpn --network-mode shareable a");
-    ctl(&cluster, &line)?.ok()?;
-    let line = format!("service create {flags} --name app --network-mode service:vpn a");
-    ctl(&cluster, &line)?.ok()?;
-    for service in ["vpn", "app"] {
-        let limit = std::time::Duration::from_secs(60);
-        cluster.wait("the task to wait", limit, |cluster| {
-            let tasks = cluster.list_tasks(0, service)?;
-            let waits = |task: &integration::TaskRow| task.error.contains("no suitable node");
-            Ok(tasks.iter().any(waits).then_some(()))
-        })?;
-        let explained = ctl(&cluster, &format!("task explain {service}"))?.ok()?;
-        assert_has(explained, "needs swarmd 0.4.0 to share a network namespace");
-    }
     Ok(())
 }
 

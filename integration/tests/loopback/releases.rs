@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use anyhow::Result;
-use integration::{Binaries, Cluster, Output, Problems, Release, expect_problems};
+use integration::{Cluster, Output, Problems, expect_problems};
 
 use crate::commands::assert_has;
 use crate::support::SOON;
@@ -135,7 +135,7 @@ fn a_failed_release_is_undone_and_the_project_returns_to_any_good_one() -> Resul
     assert_has(&error, "\nnote: release 3 failed, and was rolled back\n");
     assert_has(&error, "\nnote: job shop_migrate has run");
     shop.assert_runs(0, "2")?;
-    // This is how scripts for 0.3.0 answer a failed deploy.
+    // This is how scripts for Docker Swarm answer a failed deploy.
     shop.run(0, "service rollback shop_web")?.ok()?;
     shop.run(0, "compose -p shop rollback")?.ok()?;
     shop.assert_runs(0, "2")?;
@@ -303,28 +303,6 @@ fn a_rename_with_data_is_refused_unless_it_removes_the_orphan() -> Result<()> {
         shop.up(&writer("new", new), "--remove-orphans")?.ok()?;
         assert_eq!(services()?, "shop_new\n");
     }
-    Ok(())
-}
-
-#[test]
-fn a_rename_has_one_writer_under_a_leader_of_0_4_0() -> Result<()> {
-    expect_problems(&[Problems::Tasks]);
-    let Some(old) = Release::V0_4_0.programs()? else {
-        return Ok(());
-    };
-    let mut cluster = Cluster::loopback_with(old, "sim")?;
-    cluster.form(1, 0)?;
-    cluster.install(&Binaries::built()?);
-    let shop = Shop(cluster);
-    let file = |database, web_labels| {
-        let web = format!("services:\n  web: {{image: app, labels: [{web_labels}]}}");
-        writer(database, "image: postgres").replace("services:", &web)
-    };
-    shop.up(&file("db", ""), "")?.ok()?;
-
-    let failed = shop.up(&file("postgres", "sim.run-ms=1, sim.exit-code=3"), "--remove-orphans")?;
-    assert_has(failed.err, "this deploy is not rolled back if it fails");
-    assert_eq!(shop.run(0, "service ls --format {{.Name}}")?.ok()?, "shop_postgres\nshop_web\n");
     Ok(())
 }
 

@@ -6,14 +6,13 @@ mod nodes;
 use std::io::Write;
 
 use anyhow::{Result, ensure};
-use integration::{Binaries, Browser, Cluster, Console, Output, Release, Role, program_or_skip};
+use integration::{Browser, Cluster, Console, Output, Release, Role, program_or_skip};
 use serde_json::Value;
 
 use self::nodes::Nodes;
 use crate::advice::advice;
 use crate::advice::console::command;
 use crate::commands::{assert_has, ctl};
-use crate::managers::raise_level;
 use crate::support::{SOON, reserve_port};
 
 const UP: &str = "compose -f FILE up -d --pull never --wait-timeout 90";
@@ -128,6 +127,7 @@ fn the_top_level_key_is_refused_on_one_machine_before_any_task_stops() -> Result
     Ok(())
 }
 
+/// Stored by 0.6.0, a project's volumes are not replicated by a top-level `x-replicated`.
 #[test]
 #[ignore = "soak: runs released programs"]
 fn a_project_whose_top_level_key_was_ignored_is_warned_and_keeps_running() -> Result<()> {
@@ -137,27 +137,19 @@ fn a_project_whose_top_level_key_was_ignored_is_warned_and_keeps_running() -> Re
     let mut cluster = Cluster::loopback("sim")?;
     cluster.install(&old);
     cluster.form(1, 0)?;
-    ctl(&cluster, "cluster update --feature-level=hold")?.ok()?;
     deploy_with(&cluster, "shop", "x-replicated: true")?.ok()?;
     let simulated = wait_on(&cluster, "n1")?;
 
     // A simulated task ends with its daemon. The rig shows that containers outlive the upgrade.
-    cluster.stop(0)?;
-    cluster.install(&Binaries::built()?);
-    cluster.resume(0)?;
+    cluster.upgrade_at_once()?;
     let task = cluster.wait("the simulated task to be replaced", SOON * 2, |cluster| {
         Ok(Some(wait_on(cluster, "n1")?).filter(|task| *task != simulated))
     })?;
 
-    let deploys_with_warning = |cause: &str| {
-        let deployed = deploy_with(&cluster, "shop", "x-replicated: true")?;
-        assert_has(&deployed.err, "x-replicated is not applied, so the data has one copy");
-        assert_has(&deployed.err, cause);
-        deployed.ok()
-    };
-    deploys_with_warning("needs feature level 7")?;
-    raise_level(&cluster, 0)?;
-    deploys_with_warning("needs 3 managers")?;
+    let deployed = deploy_with(&cluster, "shop", "x-replicated: true")?;
+    assert_has(&deployed.err, "x-replicated is not applied, so the data has one copy");
+    assert_has(&deployed.err, "needs 3 managers");
+    deployed.ok()?;
 
     assert_eq!(wait_on(&cluster, "n1")?, task);
     wait_output(&cluster, "alert ls", "has one copy")?;

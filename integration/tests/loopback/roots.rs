@@ -5,11 +5,11 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Result, ensure};
-use integration::{Binaries, Cluster, Docker, Release, Role};
+use integration::{Cluster, Docker, Role};
 
 use crate::advice::advice;
 use crate::engine_api::standby;
-use crate::managers::{raise_level, write};
+use crate::managers::write;
 use crate::support::{SOON, processes, reserve_port, sleepers};
 
 const ROTATE: [&str; 3] = ["ca", "--rotate", "--timeout=120s"];
@@ -83,24 +83,6 @@ fn a_rotation_waits_for_an_absent_node_and_outlasts_a_second_one_and_its_leader(
         }
     }
     write(&cluster, 2, "after")
-}
-
-#[test]
-#[ignore = "soak: rotates the root after an upgrade"]
-fn an_agent_of_0_1_0_follows_a_root_rotation_after_the_level_is_raised() -> Result<()> {
-    let (Some(old), new) = (Release::V0_1_0.programs()?, Binaries::built()?) else {
-        return Ok(());
-    };
-    let mut cluster = Cluster::loopback("sim")?;
-    cluster.install(&old);
-    cluster.form(1, 1)?;
-    cluster.stop(0)?;
-    cluster.install(&new);
-    cluster.resume(0)?;
-    let stderr = cluster.ctl(0, &ROTATE)?.refused(1)?;
-    ensure!(stderr.contains("need feature level 2"), "{stderr}");
-    raise_level(&cluster, 0)?;
-    check_trusted_root(&cluster, cluster.ctl_ok(0, &ROTATE)?.trim())
 }
 
 /// Generates roots as operators do (`NAME.pem` and `NAME-key.pem`), and the files for CFSSL.

@@ -1,14 +1,10 @@
 //! Run options with nodes, managers and clients that do not support them.
 
-use std::process::Command;
-
 use anyhow::Result;
-use integration::{Binaries, Cluster, Release, Role};
+use integration::{Cluster, Role};
 use serde_json::json;
 
-use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
-use crate::managers::raise_level;
 use crate::support::SOON;
 
 fn wait_explained(cluster: &Cluster, task: &str, text: &str) -> Result<String> {
@@ -80,41 +76,4 @@ fn an_update_takes_over_the_gpus_of_the_task_that_it_replaces() -> Result<()> {
         assert_eq!(held.trim(), expected, "{flags}");
     }
     Ok(())
-}
-
-#[test]
-#[ignore = "soak: upgrades a manager"]
-fn programs_of_0_2_0_never_ignore_or_drop_run_options() -> Result<()> {
-    let (Some(old), new) = (Release::V0_2_0.programs()?, Binaries::built()?) else {
-        return Ok(());
-    };
-    let mut cluster = Cluster::loopback("sim")?;
-    cluster.install(&old);
-    cluster.form(1, 1)?;
-    cluster.install(&new);
-    let create = "service create -d --name db --shm-size 1g --constraint node.role==worker a";
-    let stderr = ctl(&cluster, create)?.refused(1)?;
-    assert!(stderr.contains("options needs feature level 3;"), "{stderr}");
-    let hint = advice("level {level}; upgrade all managers, and see `swarmctl cluster status`");
-    assert_has(hint.printed_in(&stderr)?.run(&mut cluster, 0)?, "level 2");
-    cluster.stop(0)?;
-    cluster.resume(0)?;
-    let container = json!({"Image": "a", "Labels": {"swarmd.run.shm-size": "1"}});
-    let spec = json!({"Name": "db", "TaskTemplate": {"ContainerSpec": container}});
-    let (_, answer) = cluster.docker(0).http("POST /services/create", &spec.to_string())?;
-    assert_has(answer.to_string(), "needs feature level 3");
-
-    raise_level(&cluster, 0)?;
-    ctl(&cluster, create)?.ok()?;
-    wait_explained(&cluster, "db.1", "does not support run options")?;
-    let mut update = Command::new(old.swarmctl());
-    update.args(["service", "update", "-d", "--env-add=A=1", "db", "--socket"]);
-    assert!(update.arg(&cluster.node(0).socket).output()?.status.success());
-    assert_has(
-        ctl(&cluster, "service inspect db -f {{.Spec.TaskTemplate.ContainerSpec.Labels}}")?.ok()?,
-        "swarmd.run.shm-size",
-    );
-    cluster.stop(1)?;
-    cluster.resume(1)?;
-    cluster.wait_running(0, "db", 1, SOON).map(drop)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use integration::{Binaries, Cluster, Problems, Release, expect_problems};
+use integration::{Cluster, Problems, expect_problems};
 
 use crate::advice::advice;
 use crate::advice::ingress::sh;
@@ -44,24 +44,6 @@ fn a_new_deployer_of_a_running_stack_can_start_afresh() -> Result<()> {
 
     let added = site.ok(add)?;
     assert!(!added.contains("also gets") && !added.contains("a.internal"), "{added}");
-    Ok(())
-}
-
-#[test]
-#[ignore = "soak: needs release 0.3.0"]
-fn a_leader_of_0_3_0_hands_a_stack_over_with_the_suggested_grant() -> Result<()> {
-    let (Some(old), new) = (Release::V0_3_0.programs()?, Binaries::built()?) else {
-        return Ok(());
-    };
-    let mut cluster = Cluster::loopback("sim")?;
-    cluster.install(&old);
-    cluster.form(1, 0)?;
-    cluster.install(&new);
-    compose(&cluster, "shop", "services: {web: {image: busybox}}", UP)?;
-
-    let added = ctl(&cluster, "user add ci --role deployer --stack shop")?.err;
-    let adopt = advice("hint: run `swarmctl stack grant {stack} --adopt`, and add --host");
-    assert_has(adopt.printed_in(&added)?.run(&mut cluster, 0)?, "shop_web");
     Ok(())
 }
 

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
-use integration::{Binaries, Cluster, Output, Release};
+use integration::{Cluster, Output, Release};
 
 use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
-use crate::managers::raise_level;
 use crate::support::SOON;
 
 const UP: &str = "compose -f FILE up -d --pull never --wait-timeout 90";
@@ -152,10 +151,11 @@ fn a_stack_keeps_the_placement_of_swarm_until_the_user_chooses() -> Result<()> {
     keeps_its_placement_until_the_user_chooses(cluster)
 }
 
+/// Stored by 0.3.0, each replica has the copy of a volume that is on its node.
 #[test]
 #[ignore = "soak: needs the programs of a release"]
-fn an_upgrade_restarts_nothing_and_chooses_no_copy() -> Result<()> {
-    let (Some(old), new) = (Release::V0_3_0.programs()?, Binaries::built()?) else {
+fn an_upgrade_chooses_no_copy() -> Result<()> {
+    let Some(old) = Release::V0_3_0.programs()? else {
         return Ok(());
     };
     let cluster = &mut Cluster::loopback("sim")?;
@@ -163,15 +163,6 @@ fn an_upgrade_restarts_nothing_and_chooses_no_copy() -> Result<()> {
     cluster.form(1, 2)?;
     deploy(cluster, UP, UPLOADS)?.ok()?;
 
-    cluster.install(&new);
-    let held = deploy(cluster, UP, UPLOADS)?;
-    assert_has(&held.err, "below feature level 4");
-    assert_eq!(held.ok()?.matches("unchanged service").count(), 2);
-    let refusal = deploy(cluster, UP, &format!("x-copies: one{UPLOADS}"))?.refused(1)?;
-    assert_has(refusal, "x-copies needs feature level 4");
-
-    cluster.stop(0)?;
-    cluster.resume(0)?;
-    raise_level(cluster, 0)?;
+    cluster.upgrade_at_once()?;
     keeps_its_placement_until_the_user_chooses(cluster)
 }

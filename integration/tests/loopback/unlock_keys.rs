@@ -86,17 +86,8 @@ fn a_key_that_cannot_be_shown_or_whose_update_is_refused_changes_nothing() -> Re
 }
 
 #[test]
-fn clients_and_managers_of_0_2_0_still_change_keys() -> Result<()> {
-    still_change_keys(Release::V0_2_0)
-}
-
-#[test]
-fn clients_and_managers_of_0_3_0_still_change_keys() -> Result<()> {
-    still_change_keys(Release::V0_3_0)
-}
-
-fn still_change_keys(release: Release) -> Result<()> {
-    let (Some(old), new) = (release.programs()?, Binaries::built()?) else {
+fn clients_and_managers_of_the_last_release_still_change_keys() -> Result<()> {
+    let (Some(old), new) = (Release::LAST.programs()?, Binaries::built()?) else {
         return Ok(());
     };
     for (manager, client) in [(&old, &new), (&new, &old)] {

@@ -1,7 +1,7 @@
-//! What 0.3.0 accepted and must no longer, and the other way round.
+//! Secret drivers, which are not supported, and repeated reservations, which are.
 
 use anyhow::Result;
-use integration::{Binaries, Cluster, Problems, Release, expect_problems};
+use integration::{Cluster, Problems, Release, expect_problems};
 
 use crate::commands::{assert_has, ctl};
 use crate::support::SOON;
@@ -17,6 +17,7 @@ const TWICE: &str = "services:
             - discrete_resource_spec: {kind: ssd, value: 2}
 ";
 
+/// Stored by 0.3.0, a secret may have a driver.
 #[test]
 fn a_stored_secret_with_a_driver_keeps_working_and_is_a_problem() -> Result<()> {
     let Some(old) = Release::V0_3_0.programs()? else {
@@ -26,29 +27,19 @@ fn a_stored_secret_with_a_driver_keeps_working_and_is_a_problem() -> Result<()> 
     cluster.install(&old);
     cluster.form(1, 0)?;
     for line in [
-        "cluster update --feature-level hold",
         "secret create --driver vault pw",
         "service create -d --no-resolve-image --name web --secret pw busybox",
     ] {
         ctl(&cluster, line)?.ok()?;
     }
-    cluster.stop(0)?;
-    cluster.install(&Binaries::built()?);
-    cluster.resume(0)?;
+
+    cluster.upgrade_at_once()?;
     ctl(&cluster, "service scale -d web=2")?.ok()?;
     cluster.wait_running(0, "web", 2, SOON)?;
     let problems = ctl(&cluster, "alert ls --filter kind=secret-driver")?.ok()?;
     assert_has(problems, "secret pw has a driver");
     let refusal = ctl(&cluster, "secret create --driver vault other")?.refused(1)?;
     assert_has(refusal, "secret drivers are not supported");
-
-    // A leader of 0.3.0 would refuse the first of these, and ignore the flag of the second.
-    for line in [
-        "service update -d --generic-resource-add a=1 --generic-resource-add a=2 web",
-        "alert webhook add --payload text chat http://127.0.0.1:9/",
-    ] {
-        assert_has(ctl(&cluster, line)?.refused(1)?, "feature level 4");
-    }
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::Result;
-use integration::{Binaries, Cluster, Output, Release, Role};
+use integration::{Cluster, Output, Role};
 
 use crate::images::archive;
 use crate::support::SOON;
@@ -135,18 +135,4 @@ fn a_witness_needs_the_manager_token() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     check_refused(&mut cluster, Role::Worker, "join it with the manager token")
-}
-
-#[test]
-#[ignore = "soak: needs the programs of a release"]
-fn a_released_manager_does_not_take_a_witness_for_a_full_manager() -> Result<()> {
-    let Some(old) = Release::V0_5_0.programs()? else {
-        return Ok(());
-    };
-    let mut cluster = Cluster::loopback("sim")?;
-    cluster.install(&old);
-    cluster.form(1, 0)?;
-
-    cluster.install(&Binaries::built()?);
-    check_refused(&mut cluster, Role::Manager, "needs feature level 6")
 }

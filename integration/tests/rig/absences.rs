@@ -3,10 +3,10 @@
 //! Host 1 is the manager, host 2 gets the replacement, and host 3 has the original.
 
 use anyhow::ensure;
-use integration::{Binaries, Cluster, Release, Role};
+use integration::Cluster;
 
 use crate::overlay::in_task;
-use crate::support::{SOON, cluster, empty_cluster, service};
+use crate::support::{SOON, cluster, service};
 
 const MANAGER: usize = 0;
 const SPARE: usize = 1;
@@ -93,20 +93,5 @@ fn a_replica_whose_node_returns_gets_its_address_back() -> anyhow::Result<()> {
     let Some(cluster) = cluster(1, 2)? else {
         return Ok(());
     };
-    check_hand_back(&cluster)
-}
-
-#[test]
-#[ignore = "soak: boots hosts with their own engines"]
-fn workers_of_0_5_0_keep_a_replica_and_hand_its_address_back() -> anyhow::Result<()> {
-    let (Some(old), Some(mut cluster)) = (Release::V0_5_0.programs()?, empty_cluster(3)?) else {
-        return Ok(());
-    };
-    cluster.form(1, 0)?;
-    cluster.install(&old);
-    cluster.join(MANAGER, Role::Worker, &[])?;
-    cluster.join(MANAGER, Role::Worker, &[])?;
-    cluster.install(&Binaries::built()?);
-
     check_hand_back(&cluster)
 }

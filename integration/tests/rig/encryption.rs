@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use integration::{Binaries, Cluster, Release, Role};
+use integration::{Cluster, Role};
 
 use crate::overlay::{create, in_task};
 use crate::support::{SOON, cluster, empty_cluster};
@@ -403,51 +403,4 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
         let link = sh(cluster, 1, "ip -n swarmd-wg link show swarmd-wg")?;
         Ok(link.contains(" mtu 1320 ").then_some(()))
     })
-}
-
-#[test]
-#[ignore = "soak: boots hosts with their own engines"]
-fn a_node_of_0_2_0_gets_no_task_that_needs_encryption_or_ipv6_until_it_is_upgraded() -> Result<()> {
-    let (Some(old), Some(mut cluster)) = (Release::V0_2_0.programs()?, empty_cluster(2)?) else {
-        return Ok(());
-    };
-    cluster.form(1, 0)?;
-    cluster.install(&old);
-    let worker = cluster.join(0, Role::Worker, &[])?;
-    let new = Binaries::built()?;
-    cluster.install(&new);
-    for network in ["open", "--opt=encrypted safe", "--ipv6 dual"] {
-        ctl(&cluster, &format!("network create {network}"))?;
-    }
-    serve(&cluster, "public", "n2", "--network=open")?;
-    serve(&cluster, "client", "n1", "--network=open --network=safe")?;
-    ensure!(is_visible(&cluster, || get(&cluster, "client", "public"))?);
-    for (name, network, reason) in
-        [("secret", "--network=safe", "cannot encrypt traffic"), ("six", "--network=dual", "IPv6")]
-    {
-        let create = "service create -d --no-resolve-image --stop-signal=KILL \
-                      --constraint=node.hostname==n2";
-        let rest = [network, "--name", name, "busybox", "sh", "-c", SERVER];
-        cluster.ctl_ok(0, &create.split(' ').chain(rest).collect::<Vec<_>>())?;
-        wait_output(&cluster, &format!("task explain {name}.1"), reason)?;
-        ensure!(cluster.rig()?.containers(2, name)?.is_empty());
-    }
-
-    // The cluster waits for the old node instead of disconnecting its task.
-    let encrypt = ["cluster", "update", "--encrypt-traffic"];
-    let output = cluster.ctl(0, &encrypt)?;
-    ensure!(output.code != 0 && output.err.contains("n2"), "{output:?}");
-    ensure!(get(&cluster, "client", "public")?.contains(PAYLOAD));
-
-    cluster.stop(worker)?;
-    cluster.resume(worker)?;
-    cluster.wait_running(0, "secret", 1, 2 * SOON)?;
-    cluster.wait_running(0, "six", 1, 2 * SOON)?;
-    cluster.ctl_ok(0, &encrypt)?;
-    for name in ["secret", "public"] {
-        cluster.wait("no cleartext", SOON, |cluster| {
-            Ok((!is_visible(cluster, || get(cluster, "client", name))?).then_some(()))
-        })?;
-    }
-    Ok(())
 }

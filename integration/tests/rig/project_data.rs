@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration::{Binaries, Cluster, Engine, Output, Release, program_or_skip, rig_with_or_skip};
+use integration::{Cluster, Engine, Output, Release, program_or_skip, rig_with_or_skip};
 
-use crate::support::{IMAGE, cluster};
+use crate::support::{IMAGE, cluster, empty_cluster};
 
 const SLOW: Duration = Duration::from_secs(180);
 
@@ -145,16 +145,18 @@ fn an_image_volume_is_kept_until_its_node_is_lost() -> Result<()> {
     Ok(())
 }
 
+/// Stored by 0.3.0, a service has no name for the volume that only its image declares.
 #[test]
 #[ignore = "soak: deploys a project three times"]
 fn a_service_of_an_earlier_release_keeps_its_image_volume_when_it_is_replaced() -> Result<()> {
-    let (Some(old), Some(cluster)) = (Release::V0_3_0.programs()?, cluster(1, 0)?) else {
+    let (Some(old), Some(mut cluster)) = (Release::V0_3_0.programs()?, empty_cluster(1)?) else {
         return Ok(());
     };
+    cluster.install(&old);
+    cluster.form(1, 0)?;
     let mut shop = Shop::new(cluster, COUNTS_STARTS)?;
-    shop.cluster.install(&old);
     shop.up("")?;
-    shop.cluster.install(&Binaries::built()?);
+    shop.cluster.upgrade_at_once()?;
     shop.sees("shop_db", ROWS, "1\n")?;
 
     let output = shop.up("")?;

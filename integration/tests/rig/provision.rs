@@ -318,13 +318,11 @@ fn a_node_is_not_removed_with_the_only_copy_of_a_volume_or_without_its_machine()
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_package_upgrades_a_release_and_its_files_are_left_to_the_package_manager() -> Result<()> {
-    let (Some(released), Some(lab)) = (Release::V0_2_0.programs()?, Lab::up(1)?) else {
+    let (Some(released), Some(lab)) = (Release::LAST.programs()?, Lab::up(1)?) else {
         return Ok(());
     };
     let (old, new) = (released.dir().display(), Binaries::built()?);
-    let init = format!("{INIT} --from {old}");
-    lab.refused(&init, "hint: install 0.3.0 or later, or add --encrypt-traffic=false")?;
-    lab.ok(&format!("{init} --encrypt-traffic=false"))?;
+    lab.ok(&format!("{INIT} --from {old}"))?;
     let (programs, out) = (new.dir().display().to_string(), lab.path("packages"));
     let built = lab.rig.client(&[PACKAGER, &programs, &out])?;
     lab.sh(1, &format!("cd {out} && sha256sum --check SHA256SUMS"))?;

@@ -67,7 +67,7 @@ fn run_in(rough: &Rough, host: usize, service: &str, script: &str) -> Result<Str
 
 #[test]
 #[ignore = "soak: upgrades four machines one by one"]
-fn nodes_of_0_6_0_work_beside_upgraded_ones() -> Result<()> {
+fn nodes_of_the_last_release_work_beside_upgraded_ones() -> Result<()> {
     cluster::run(|rough| {
         rough.wait_for_overlay(&HOSTS)?;
         let before = containers(rough)?;

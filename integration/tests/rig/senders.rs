@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use integration::{Binaries, Cluster, Release, Role};
-use types::level::NEWEST;
 
 use crate::overlay::{SERVER, create, in_task};
 use crate::support::{SOON, empty_cluster};
@@ -50,7 +49,7 @@ fn wait_for_member(cluster: &Cluster) -> Result<()> {
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn only_members_reach_an_unpublished_service() -> Result<()> {
-    let (Some(old), Some(mut cluster)) = (Release::V0_6_0.programs()?, empty_cluster(2)?) else {
+    let (Some(old), Some(mut cluster)) = (Release::LAST.programs()?, empty_cluster(2)?) else {
         return Ok(());
     };
     cluster.form(1, 0)?;
@@ -63,8 +62,6 @@ fn only_members_reach_an_unpublished_service() -> Result<()> {
     create(&cluster, "db", &["--network=back", "--constraint=node.hostname==n1"], SERVER)?;
     create(&cluster, "web", &["--network=back", "--constraint=node.hostname==n2"], SERVER)?;
     wait_for_member(&cluster)?;
-    let notes = cluster.ctl(0, &["doctor"])?.out;
-    assert!(notes.contains("node n2 needs swarmd 0.7.0"), "{notes}");
 
     // The label lets the client in, which proves that only the filter keeps it out.
     let db = connect_client(&cluster)?;
@@ -110,6 +107,7 @@ fn translate(cluster: &Cluster, host: usize, source: usize) -> Result<()> {
     rig.on(host, &["nft", &table]).map(drop)
 }
 
+/// Stored by 0.6.0, a node has proven no address, because nothing was filtered.
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn an_upgrade_keeps_members_whose_packets_come_from_an_address_that_no_manager_sees() -> Result<()>
@@ -128,17 +126,11 @@ fn an_upgrade_keeps_members_whose_packets_come_from_an_address_that_no_manager_s
     let db = connect_client(&cluster)?;
     wait_for_client(&cluster, &db, true)?;
 
-    // The worker of 0.6.0 proves its address without knowing about that.
-    cluster.install(&Binaries::built()?);
-    cluster.stop(0)?;
-    cluster.resume(0)?;
-    cluster.ctl_ok(0, &["cluster", "update", "--feature-level", &NEWEST.to_string()])?;
+    cluster.upgrade_at_once()?;
     wait_for_client(&cluster, &db, false)?;
     wait_for_member(&cluster)?;
 
     // Both nodes filter, and neither knows the other's next address.
-    cluster.stop(1)?;
-    cluster.resume(1)?;
     cluster.wait("the worker to filter", SOON, |cluster| {
         cluster.rig()?.on(2, &["nft", "list table inet swarmd_senders"]).map(Some)
     })?;

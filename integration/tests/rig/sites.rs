@@ -146,8 +146,8 @@ fn a_worker_behind_one_to_one_nat_takes_deploys_for_its_visitors_without_a_label
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
-fn two_workers_behind_one_router_reach_each_other_beside_a_worker_of_0_6_0() -> Result<()> {
-    let Some(released) = Release::V0_6_0.programs()? else {
+fn two_workers_behind_one_router_reach_each_other_through_an_upgrade() -> Result<()> {
+    let Some(released) = Release::LAST.programs()? else {
         return Ok(());
     };
     let Some(mut world) = World::with_engines(3)? else {
@@ -162,12 +162,10 @@ fn two_workers_behind_one_router_reach_each_other_beside_a_worker_of_0_6_0() -> 
     world.join(3, "worker", MANAGER)?;
     world.binaries = Binaries::built()?;
 
-    // Only its neighbor reaches the proxy of the old worker, which does not listen in WireGuard.
-    world.wait_for_output("alert ls", &["n1 cannot reach node n3", "upgrade it"])?;
     world.deploy_sites(&[1, 2, 3])?;
     world.wait_for_neighbor(2, "w3")?;
     world.wait_for_neighbor(3, "w2")?;
-    for (entry, name) in [(1, "w2"), (2, "w1"), (2, "w3"), (3, "w1")] {
+    for (entry, name) in [(1, "w2"), (1, "w3"), (2, "w1"), (2, "w3"), (3, "w1")] {
         world.wait_for_site(entry, name)?;
     }
 

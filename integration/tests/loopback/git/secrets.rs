@@ -1,9 +1,9 @@
 //! Encrypted files, tokens for HTTPS, and the keys of previews.
 
 use anyhow::Result;
-use integration::{Release, program_or_skip};
+use integration::{Binaries, Release, program_or_skip};
 
-use super::site::{SHOP, Site, on_site};
+use super::site::{SHOP, Site, on_site, with_programs};
 use crate::advice::advice;
 use crate::commands::assert_has;
 
@@ -61,14 +61,15 @@ fn a_decrypted_value_reaches_its_service_and_nothing_else() -> Result<()> {
     })
 }
 
+/// Stored by 0.6.0, a service has the decrypted files of a mounted directory.
 #[test]
-#[ignore = "soak: needs sshd and release 0.6.0"]
-fn files_that_0_6_0_has_decrypted_in_a_directory_stop_every_deploy_until_the_mount_decides()
--> Result<()> {
+#[ignore = "soak: needs sshd and the programs of a release"]
+fn files_that_were_decrypted_in_a_directory_stop_every_deploy_until_the_mount_decides() -> Result<()>
+{
     let Some(old) = Release::V0_6_0.programs()? else {
         return Ok(());
     };
-    on_site(1, |site| {
+    with_programs(&old, |mut site| {
         let mounting = |mount: &str| SHOP.replace(r#""data:/data""#, mount);
         site.deploy_shop("")?;
         site.ok(&format!(
@@ -79,17 +80,18 @@ fn files_that_0_6_0_has_decrypted_in_a_directory_stop_every_deploy_until_the_mou
         ))?;
         site.push_project(&mounting("'./www:/www:ro'"))?;
 
-        let up = |program: &str| {
-            site.sh(&format!("cd shop; SOPS_AGE_KEY_FILE=../../key {program} compose up -d"))
-        };
+        let up = "cd shop; SOPS_AGE_KEY_FILE=../../key swarmctl compose up -d";
+        site.ok(up)?;
+        site.cluster.install(&Binaries::built()?);
+        site.restart()?;
+
         let has_secret = || {
             let spec = site.ok("swarmctl service inspect --format '{{json .Spec}}' shop_web");
             spec.map(|spec| spec.contains("SecretName"))
         };
-        up(&old.swarmctl().display().to_string())?.ok()?;
         assert!(has_secret()?);
 
-        let by_hand = up("swarmctl")?.refused(1)?;
+        let by_hand = site.sh(up)?.refused(1)?;
         site.ok("swarmctl git resume shop")?;
         let by_source = site.sh("swarmctl git sync shop")?.refused(1)?;
         for message in [by_hand, by_source] {

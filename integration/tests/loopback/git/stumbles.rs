@@ -114,7 +114,7 @@ fn a_private_server_bypasses_the_proxy_and_an_empty_pipe_removes_no_token() -> R
             assert_has(site.sh(&update)?.refused(2)?, "nothing was changed");
         }
 
-        // These worked with 0.6.0, and lose no token by accident.
+        // These lose no token by accident.
         site.ok(": > ../empty; swarmctl git update shop --token-file ../empty
                  swarmctl git update shop --token-file /dev/null")?;
         site.add_source("blog", "")?;

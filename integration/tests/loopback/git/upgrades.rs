@@ -1,4 +1,4 @@
-//! What 0.6.0 has set up continues after an upgrade.
+//! What an earlier release has set up continues after an upgrade.
 
 use anyhow::Result;
 use integration::{Binaries, Release};
@@ -38,10 +38,23 @@ fn lasting_state(site: &Site) -> Result<String> {
              swarmctl service inspect -f '{{json .Spec.TaskTemplate}}' shop_web pr1-shop_web")
 }
 
+/// Stored by 0.6.0, a source has previews without a queue.
 #[test]
-#[ignore = "soak: needs sshd and release 0.6.0, and waits for checks"]
-fn a_source_of_0_6_0_works_unchanged_and_a_token_keeps_its_rights() -> Result<()> {
-    let Some(old) = Release::V0_6_0.programs()? else { return Ok(()) };
+#[ignore = "soak: needs sshd and the programs of a release, and waits for checks"]
+fn a_source_from_before_the_queue_works_unchanged() -> Result<()> {
+    works_unchanged_and_a_token_keeps_its_rights(Release::V0_6_0)
+}
+
+#[test]
+#[ignore = "soak: needs sshd and the programs of a release, and waits for checks"]
+fn a_source_of_the_last_release_works_unchanged() -> Result<()> {
+    works_unchanged_and_a_token_keeps_its_rights(Release::LAST)
+}
+
+fn works_unchanged_and_a_token_keeps_its_rights(release: Release) -> Result<()> {
+    let (Some(old), Some(last)) = (release.programs()?, Release::LAST.programs()?) else {
+        return Ok(());
+    };
     with_programs(&old, |mut site| {
         site.cluster.node_mut(0).flags.push(format!("--api=tcp://{API}"));
         site.restart()?;
@@ -61,8 +74,8 @@ fn a_source_of_0_6_0_works_unchanged_and_a_token_keeps_its_rights() -> Result<()
         assert_eq!(lasting_state(&site)?, before);
         push_to_both(&site, "3")?;
 
-        // The pipeline still has the client of 0.6.0.
-        let ci = |script| in_pipeline(&site, &old, script);
+        // The pipeline still has the client of the last release.
+        let ci = |script| in_pipeline(&site, &last, script);
         assert_has(
             ci("ci compose --preview 7 up -d; ci compose --preview 7 env ls --values")?,
             "live",

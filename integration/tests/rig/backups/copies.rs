@@ -4,11 +4,11 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use integration::{Binaries, Cluster, Release, Role, program_or_skip};
+use integration::{Cluster, program_or_skip};
 
 use super::{SLOW, assert_has, ctl, exec, file, wait_listed};
 use crate::node_loss::advice;
-use crate::support::{IMAGE, cluster, cluster_with_disks, empty_cluster};
+use crate::support::{IMAGE, cluster, cluster_with_disks};
 
 /// From its start, `web` mails the name of its volume to both hosts, and to the address that a node
 /// has for sealed previews. The command passes only on the data of the backup.
@@ -326,47 +326,5 @@ fn other_leaders_finish_a_drill_and_the_removal_of_a_preview() -> Result<()> {
 
     ensure!(down.wait()?.success());
     ensure!(!cluster.ctl_ok(0, &["compose", "-p", "shop", "previews"])?.contains("7-shop"));
-    assert_only_production_is_left(&cluster)
-}
-
-#[test]
-#[ignore = "soak: runs a drill and a preview beside a released worker"]
-fn a_worker_of_0_5_0_gets_nothing_of_a_copy() -> Result<()> {
-    let (Some(_), Some(old)) = (program_or_skip("restic")?, Release::V0_5_0.programs()?) else {
-        return Ok(());
-    };
-    let Some(mut cluster) = empty_cluster(2)? else {
-        return Ok(());
-    };
-    cluster.form(1, 0)?;
-    cluster.install(&old);
-    cluster.join(0, Role::Worker, &[])?;
-    cluster.install(&Binaries::built()?);
-    let compose = deploy_shop(&cluster)?;
-
-    // The old worker is the only active node.
-    assert_has(ctl(&cluster, 0, "backup drill shop")?.refused(1)?, "was skipped");
-    let up = format!("{compose} --preview 7 up -d --with-data");
-    assert_has(ctl(&cluster, 0, &up)?.refused(1)?, "later swarmd than 0.5.0");
-
-    ctl(&cluster, 0, "node update --availability active n1")?.ok()?;
-    ctl(&cluster, 0, "backup drill shop")?.ok()?;
-    ctl(&cluster, 0, &up)?.ok()?;
-    assert_served(&cluster)?;
-
-    // The preview's new tasks have no node. Unlike those of another service, they wake nobody.
-    for line in [
-        "node update --availability pause n1",
-        "service scale -d 7-shop_db=4",
-        &format!("service create -d --name homeless --constraint node.hostname==none {IMAGE}"),
-    ] {
-        ctl(&cluster, 0, line)?.ok()?;
-    }
-    wait_listed(&cluster, 0, "alert ls", "homeless")?;
-    assert_has(ctl(&cluster, 0, "service ls --filter name=7-shop_db")?.ok()?, "1/4");
-    ensure!(!ctl(&cluster, 0, "alert ls")?.ok()?.contains("7-shop"));
-
-    let containers = cluster.rig()?.docker(WORKER, &["ps", "-a", "--format={{.Names}}"])?.ok()?;
-    ensure!(containers.contains("shop_web") && !containers.contains("-shop_"), "{containers}");
     assert_only_production_is_left(&cluster)
 }

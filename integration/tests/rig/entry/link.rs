@@ -3,11 +3,11 @@
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Result, ensure};
-use integration::{Cluster, Release, Role};
+use integration::Cluster;
 
 use super::site::{
-    KeptConnection, SLOW, Visitor, bare_hosts, ctl, has, holder, redirecting, refused, shows,
-    successor, wait_released,
+    KeptConnection, SLOW, Visitor, ctl, has, holder, redirecting, refused, shows, successor,
+    wait_released,
 };
 use crate::node_loss::advice;
 use crate::support::{cluster, service};
@@ -345,29 +345,6 @@ fn an_address_that_cannot_work_is_refused_and_the_holder_stays() -> Result<()> {
 
     ctl(&cluster, 0, "ingress disable")?;
     wait_released(&cluster, first, &address)
-}
-
-#[test]
-#[ignore = "soak: hosts"]
-fn a_worker_of_the_last_release_never_becomes_the_holder() -> Result<()> {
-    let (Some(old), Some(mut cluster)) = (Release::V0_3_0.programs()?, bare_hosts(2)?) else {
-        return Ok(());
-    };
-    cluster.form(1, 0)?;
-    cluster.install(&old);
-    let worker = cluster.join(0, Role::Worker, &[])?;
-    cluster.install(&integration::Binaries::built()?);
-    ctl(&cluster, 0, "ingress enable")?;
-    let (address, first) = add(&cluster)?;
-    assert_eq!(first, 0);
-    ctl(&cluster, 0, "node update --availability drain n1")?;
-    shows(&cluster, 0, "cluster status", "n1 is drained, and no other node")?;
-    ensure!(has(&cluster, 0, &address)?);
-
-    cluster.stop(worker)?;
-    cluster.resume(worker)?;
-    assert_eq!(successor(&cluster, 0, &address, first)?, worker);
-    Ok(())
 }
 
 #[test]

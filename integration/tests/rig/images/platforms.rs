@@ -1,13 +1,12 @@
-//! Images for several platforms, on an x86-64 manager and a worker of 0.6.0 whose engine reports
-//! arm64. The images only claim their platforms, and have its name in the file `/arch`.
+//! Images for several platforms, on an x86-64 manager and a worker whose engine reports arm64.
+//! The images only claim their platforms, and have its name in the file `/arch`.
 
 use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use integration::{
-    Binaries, Cluster, Engine, Problems, Release, Role, expect_problems, program_or_skip,
-    rig_with_or_skip,
+    Cluster, Engine, Problems, Role, expect_problems, program_or_skip, rig_with_or_skip,
 };
 
 use super::{LIMIT, up};
@@ -46,20 +45,17 @@ fn ctl(cluster: &Cluster, line: &str) -> Result<String> {
     cluster.ctl_ok(0, &line.split_whitespace().collect::<Vec<_>>())
 }
 
-/// Returns two hosts without nodes, and the programs of the worker.
-fn hosts(manager: Engine) -> Result<Option<(Cluster, Binaries)>> {
-    let Some(released) = Release::V0_6_0.programs()? else { return Ok(None) };
+/// Returns two hosts without nodes.
+fn hosts(manager: Engine) -> Result<Option<Cluster>> {
     let Some(rig) = rig_with_or_skip(&[manager, Engine::Docker28Containerd])? else {
         return Ok(None);
     };
-    Ok(Some((Cluster::on_rig(rig)?, released)))
+    Cluster::on_rig(rig).map(Some)
 }
 
-fn join_arm_worker(cluster: &mut Cluster, released: &Binaries) -> Result<()> {
+fn join_arm_worker(cluster: &mut Cluster) -> Result<()> {
     cluster.rig()?.on(ARM + 1, &["python3", "-c", include_str!("arm_engine.py")])?;
-    cluster.install(released);
     cluster.join(0, Role::Worker, &["--docker-host", "unix:///run/arm.sock"])?;
-    cluster.install(&Binaries::built()?);
     Ok(())
 }
 
@@ -87,9 +83,9 @@ fn a_build_of_the_containerd_store_fails_over_to_another_architecture() -> Resul
 fn builds_for_both_and_fails_over(builder: Engine) -> Result<()> {
     expect_problems(&[Problems::Tasks]);
     let Some(buildx) = program_or_skip("docker-buildx")? else { return Ok(()) };
-    let Some((mut cluster, released)) = hosts(builder)? else { return Ok(()) };
+    let Some(mut cluster) = hosts(builder)? else { return Ok(()) };
     cluster.form(1, 0)?;
-    join_arm_worker(&mut cluster, &released)?;
+    join_arm_worker(&mut cluster)?;
 
     let plugins = cluster.dir().join("docker/cli-plugins");
     fs::create_dir_all(&plugins)?;
@@ -173,7 +169,7 @@ fn await_copies(cluster: &Cluster, expected: &str) -> Result<()> {
 }
 
 fn copies_for_a_later_node(leader: Engine) -> Result<()> {
-    let Some((mut cluster, released)) = hosts(leader)? else { return Ok(()) };
+    let Some(mut cluster) = hosts(leader)? else { return Ok(()) };
     form_with_registry(&mut cluster)?;
     let architecture = |cluster: &Cluster| ctl(cluster, "exec app /busybox cat /arch");
 
@@ -188,7 +184,7 @@ fn copies_for_a_later_node(leader: Engine) -> Result<()> {
         || engine.ok("docker image ls --digests --format={{.Repository}}@{{.Digest}}={{.ID}}");
     let before = images()?;
 
-    join_arm_worker(&mut cluster, &released)?;
+    join_arm_worker(&mut cluster)?;
     await_copies(&cluster, "linux/amd64\nlinux/arm64\n")?;
 
     // The leader's engine has kept its own image, and has no other.
@@ -213,7 +209,7 @@ fn copies_for_a_later_node(leader: Engine) -> Result<()> {
 #[test]
 #[ignore = "soak: pulls images on hosts"]
 fn a_leader_that_lacks_its_own_platform_copies_another() -> Result<()> {
-    let Some((mut cluster, released)) = hosts(Engine::Docker28Containerd)? else { return Ok(()) };
+    let Some(mut cluster) = hosts(Engine::Docker28Containerd)? else { return Ok(()) };
     form_with_registry(&mut cluster)?;
     ctl(&cluster, "service create -d --name=app --replicas=0 localhost:5000/multi")?;
     await_copies(&cluster, "linux/amd64\n")?;
@@ -223,7 +219,7 @@ fn a_leader_that_lacks_its_own_platform_copies_another() -> Result<()> {
     engine.ok(&format!("docker image rm --force {}", id.trim()))?;
     let before = engine.ok("docker image ls -aq")?;
 
-    join_arm_worker(&mut cluster, &released)?;
+    join_arm_worker(&mut cluster)?;
     await_copies(&cluster, "linux/amd64\nlinux/arm64\n")?;
     cluster.wait("the engine to drop the image", LIMIT, |_| {
         Ok((engine.ok("docker image ls -aq")? == before).then_some(()))

@@ -9,7 +9,7 @@ use crate::backups::{assert_has, ctl, exec, wait_listed};
 /// The node with the data. It is not the leader at first.
 const PRIMARY: usize = 1;
 
-/// The worker of 0.6.0, which is the only other node that may run the tasks.
+/// The worker of the last release, which is the only other node that may run the tasks.
 const STANDBY: usize = MANAGERS;
 
 /// A task that does not end while it has the file `/hold`.
@@ -79,10 +79,9 @@ fn convert(cluster: &mut Cluster, name: &str, victim: usize) -> Result<()> {
 }
 
 #[test]
-#[ignore = "soak: converts two volumes between a new host and one of 0.6.0"]
+#[ignore = "soak: converts two volumes between a new host and one of the last release"]
 fn a_conversion_keeps_the_last_changes_through_a_leader_change_and_a_crash() -> Result<()> {
-    let (Some(old), Some(rig)) =
-        (Release::V0_6_0.programs()?, rig_with_drbd_or_skip(MANAGERS + 1)?)
+    let (Some(old), Some(rig)) = (Release::LAST.programs()?, rig_with_drbd_or_skip(MANAGERS + 1)?)
     else {
         return Ok(());
     };
@@ -94,7 +93,6 @@ fn a_conversion_keeps_the_last_changes_through_a_leader_change_and_a_crash() -> 
     ctl(&cluster, 0, "cluster update --dispatcher-heartbeat=30s")?.ok()?;
 
     create(&cluster, "first")?;
-    assert_has(replicate(&cluster, "first", "true")?.refused(1)?, "needs swarmd 0.7.0");
     let leader = cluster.leader(2)?;
     ensure!(leader != PRIMARY);
     convert(&mut cluster, "first", leader)?;

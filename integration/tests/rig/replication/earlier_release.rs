@@ -1,4 +1,4 @@
-//! A cluster of 0.6.0 with a replicated volume is upgraded, and its ignored line takes effect.
+//! Clusters of earlier releases are upgraded with their replicated volumes.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use integration::{Binaries, Release};
 use types::level::NEWEST;
 
 use super::shop::{DATA, MANAGERS, Pair, SLOW, Shop, project};
-use crate::backups::{assert_has, wait_listed};
+use crate::backups::wait_listed;
 
 fn upgrade(shop: &mut Shop, node: usize) -> Result<()> {
     shop.cluster.stop(node)?;
@@ -34,25 +34,35 @@ fn edit_while_the_project_is_down(shop: &Shop, file: &str) -> Result<()> {
     Ok(())
 }
 
-#[test]
-#[ignore = "soak: upgrades three hosts of 0.6.0 under PostgreSQL"]
-fn a_volume_of_0_6_0_keeps_its_tasks_its_data_and_its_size_through_the_upgrade() -> Result<()> {
-    let Some(old) = Release::V0_6_0.programs()? else {
-        return Ok(());
+/// Deploys the shop with the programs of a release, and returns it with its compose file.
+fn shop_of(release: Release) -> Result<Option<(Shop, String)>> {
+    let Some(old) = release.programs()? else {
+        return Ok(None);
     };
-    let Some(mut shop) = Shop::prepare_with(MANAGERS, &old)? else {
-        return Ok(());
+    let Some(shop) = Shop::prepare_with(MANAGERS, &old)? else {
+        return Ok(None);
     };
+
     let file = project("").replace("data: {}", "data: {x-replicated: 512M}");
     shop.run("cluster update --dispatcher-heartbeat=30s")?;
     shop.deploy(&file)?;
-    shop.check("the deploy with 0.6.0")?;
+    shop.check("the deploy with the release")?;
+    Ok(Some((shop, file)))
+}
+
+#[test]
+#[ignore = "soak: upgrades three hosts of the last release under PostgreSQL"]
+fn a_volume_keeps_its_tasks_and_its_data_through_a_rolling_upgrade() -> Result<()> {
+    let Some((mut shop, _)) = shop_of(Release::LAST)? else {
+        return Ok(());
+    };
+    shop.await_two_copies()?;
 
     // The roles are exchanged between the two releases, in both directions.
     let Pair { primary, standby } = shop.pair(DATA)?;
     shop.cluster.install(&Binaries::built()?);
     upgrade(&mut shop, standby)?;
-    for step in ["a switchover to the upgraded node", "a switchover back to 0.6.0"] {
+    for step in ["a switchover to the upgraded node", "a switchover back to the last release"] {
         wait_listed(&shop.cluster, shop.via, "volume replication ls", "ready")?;
         shop.run(&format!("volume promote {DATA}"))?;
         shop.check(step)?;
@@ -60,15 +70,32 @@ fn a_volume_of_0_6_0_keeps_its_tasks_its_data_and_its_size_through_the_upgrade()
     ensure!(shop.pair(DATA)?.primary == primary);
 
     let running = containers(&shop)?;
-    assert_has(shop.deploy(&file)?, "x-replicated is not applied");
     for node in (0..MANAGERS).filter(|node| *node != standby) {
         upgrade(&mut shop, node)?;
     }
     shop.check("the upgrade")?;
     assert_eq!(containers(&shop)?, running);
 
+    shop.run(&format!("cluster update --feature-level={NEWEST} --dispatcher-heartbeat=2s"))?;
+    shop.await_two_copies()?;
+    shop.fail_over("a failover after the upgrade")
+}
+
+/// Stored by 0.6.0, only the volume with a size is replicated, and the top-level line is ignored.
+#[test]
+#[ignore = "soak: upgrades three hosts of an earlier release under PostgreSQL"]
+fn a_volume_keeps_its_tasks_its_data_and_its_size_if_all_nodes_are_upgraded_at_once() -> Result<()>
+{
+    let Some((mut shop, file)) = shop_of(Release::V0_6_0)? else {
+        return Ok(());
+    };
+
+    let running = containers(&shop)?;
+    shop.cluster.upgrade_at_once()?;
+    shop.check("the upgrade")?;
+    assert_eq!(containers(&shop)?, running);
+
     // The leader stores the room of the nodes only from their next reports.
-    shop.run(&format!("cluster update --feature-level={NEWEST}"))?;
     let path = shop.cluster.dir().join("shop/compose.yaml").display().to_string();
     shop.cluster.wait("the line to be applicable", SLOW, |_| {
         let plan =

@@ -1,4 +1,4 @@
-//! Creates the rough cluster with release 0.6.0, and checks that its nodes reach each other.
+//! Creates the rough cluster with the last release, and checks that its nodes reach each other.
 //!
 //! | Machine | Role | Engine | Besides |
 //! |---|---|---|---|
@@ -45,9 +45,9 @@ pub(super) struct Rough {
     began_at: Instant,
 }
 
-/// Runs a scenario on a new cluster of 0.6.0, unless the test is skipped.
+/// Runs a scenario on a new cluster of the last release, unless the test is skipped.
 pub(super) fn run(scenario: impl FnOnce(&Rough) -> Result<()>) -> Result<()> {
-    let Some(released) = Release::V0_6_0.programs()? else {
+    let Some(released) = Release::LAST.programs()? else {
         return Ok(());
     };
     let Some(mut rough) = Rough::boot()? else {
@@ -120,14 +120,7 @@ impl Rough {
     /// Creates the cluster as the tutorial does, adds the box at home, and deploys the sites.
     fn create(&self) -> Result<()> {
         self.sh("swarmctl machine init root@m1; swarmctl machine add --manager root@m2 root@m3")?;
-
-        // The client of 0.6.0 takes all addresses of the rig for private ones, and so sees no NAT.
-        let (client, released) = (Binaries::built()?.swarmctl(), self.lab.programs.dir());
-        self.sh(&format!(
-            "{} machine add --from {} root@m4",
-            client.display(),
-            released.display()
-        ))?;
+        self.sh("swarmctl machine add root@m4")?;
         self.sh("swarmctl ingress enable")?;
 
         let on_host =
@@ -148,7 +141,7 @@ impl Rough {
         self.sh(&format!("swarmctl compose -p {project} -f {project}.yaml up -d --pull never"))
     }
 
-    /// Upgrades the machines that still run 0.6.0, and raises the feature level.
+    /// Upgrades the machines that still run the last release, and raises the feature level.
     pub(super) fn upgrade(&self) -> Result<()> {
         self.sh(&format!(
             "swarmctl machine upgrade --all
