@@ -14,6 +14,7 @@
 
 mod bench;
 mod callgrind;
+mod expiry;
 mod manual;
 mod measure;
 mod mutants;

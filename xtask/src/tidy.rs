@@ -41,6 +41,7 @@ pub(crate) fn run() -> ExitCode {
     let mut findings = rings::check();
     findings.extend(crate::shared_build::check());
     findings.extend(crate::manual::check(&root));
+    findings.extend(crate::expiry::check(&root));
     for path in rust_files(&root) {
         let name = path.strip_prefix(&root).unwrap_or(&path).display().to_string();
         let Ok(text) = std::fs::read_to_string(&path) else {

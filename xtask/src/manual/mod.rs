@@ -13,9 +13,9 @@ use crate::tidy::files_below;
 use crate::workspace::Workspace;
 
 /// A text file, with its path relative to the workspace.
-struct File {
-    name: String,
-    text: String,
+pub(crate) struct File {
+    pub(crate) name: String,
+    pub(crate) text: String,
 }
 
 /// Runs all checks and returns their findings.
@@ -42,7 +42,8 @@ fn markdown_files(root: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn read(root: &Path, paths: Vec<PathBuf>, findings: &mut Vec<String>) -> Vec<File> {
+/// Reads text files, and adds a finding for each one that cannot be read.
+pub(crate) fn read(root: &Path, paths: Vec<PathBuf>, findings: &mut Vec<String>) -> Vec<File> {
     let mut files = Vec::new();
     for path in paths {
         let relative = path.strip_prefix(root).unwrap_or(&path);
@@ -56,6 +57,6 @@ fn read(root: &Path, paths: Vec<PathBuf>, findings: &mut Vec<String>) -> Vec<Fil
 }
 
 #[cfg(test)]
-fn file(name: &str, text: &str) -> File {
+pub(crate) fn file(name: &str, text: &str) -> File {
     File { name: name.to_owned(), text: text.to_owned() }
 }

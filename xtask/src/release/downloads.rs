@@ -28,7 +28,7 @@ pub(super) struct Downloads {
 }
 
 fn checksum(content: &[u8]) -> String {
-    Sha256::digest(content).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(content))
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {

@@ -96,7 +96,7 @@ fn mentioned_files(text: &str) -> BTreeSet<String> {
 
 /// Returns a hash that is short enough to leave the record readable.
 pub(super) fn hash(text: &str) -> String {
-    Sha256::digest(text)[..6].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(text)[..6])
 }
 
 #[cfg(test)]
