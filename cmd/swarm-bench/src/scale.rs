@@ -48,9 +48,6 @@ pub(crate) struct Args {
     /// Longest time for one command, in seconds.
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     timeout: u64,
-    /// Do not wait with `service rm`, but by counting: that of 0.1.0 does not end at large sizes.
-    #[arg(long)]
-    detach_rm: bool,
 }
 
 /// Runs the benchmark and prints the results.
@@ -109,7 +106,7 @@ async fn one_service(args: &Args, size: u64) -> anyhow::Result<Meter> {
     let at_once = size.div_ceil(UPDATE_STEPS);
     let update = format!("service update -q --force --update-parallelism {at_once} big");
     meter.command("service update --force", &update).await?;
-    remove(&mut meter, args, &["big".to_owned()]).await?;
+    remove(&mut meter, &["big".to_owned()]).await?;
     Ok(meter)
 }
 
@@ -136,16 +133,13 @@ async fn many_services(args: &Args, size: u64) -> anyhow::Result<Meter> {
     let ps = format!("service ps {last}");
     meter.command("service ps of one", &ps).await?;
     meter.command("task ls", "task ls").await?;
-    remove(&mut meter, args, &names).await?;
+    remove(&mut meter, &names).await?;
     Ok(meter)
 }
 
 /// Removes services, and waits until the last record of their tasks is gone.
-async fn remove(meter: &mut Meter, args: &Args, names: &[String]) -> anyhow::Result<()> {
-    let line = |names: &[String]| {
-        let detach = args.detach_rm;
-        format!("service rm -q --detach={detach} {}", names.join(" "))
-    };
+async fn remove(meter: &mut Meter, names: &[String]) -> anyhow::Result<()> {
+    let line = |names: &[String]| format!("service rm -q --detach=false {}", names.join(" "));
     let baseline = meter.begin()?;
     let lines: Vec<_> = shares(names).map(line).collect();
     let peaks = try_join_all(lines.iter().map(|line| meter.swarmctl(line))).await?;

@@ -3,17 +3,17 @@
 mod channels;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use types::level::{ALERT_FILTERS, MUTES, WEBHOOK_DELIVERY};
 use wire::swarm::v1 as pb;
 
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
-use crate::out;
 use crate::out::listing::{ListArgs, Listing, Row};
 use crate::parse::filter::Filters;
+use crate::{input, out};
 
 /// Commands about problems.
 #[derive(Debug, Subcommand)]
@@ -135,9 +135,6 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
         Command::Webhook(Webhook::Manage(command)) => manage(client, command, None).await,
         Command::Webhook(Webhook::Add { delay, payload, filter, name, url }) => {
             let is_text_only = payload == "text";
-            if is_text_only {
-                require_level(client, WEBHOOK_DELIVERY, "--payload text").await?;
-            }
             let request = filter.apply(add_request(name, url, delay)?);
             add(client, pb::AddWebhookRequest { is_text_only, ..request }).await
         }
@@ -145,14 +142,12 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
 }
 
 async fn mute(client: &Client, problem: String, duration: Duration) -> Result<()> {
-    require_level(client, MUTES, "a mute").await?;
     let request = pb::MuteProblemRequest { problem, duration_secs: duration.as_secs() };
     let muted = call("mute the problem", client.alerts().mute_problem(request)).await?;
     out::print(&muted.key)
 }
 
 async fn unmute(client: &Client, problem: String) -> Result<()> {
-    require_level(client, MUTES, "a mute").await?;
     let request = pb::UnmuteProblemRequest { problem };
     let unmuted = call("end the mute", client.alerts().unmute_problem(request)).await?;
     out::print(&unmuted.key)
@@ -160,17 +155,23 @@ async fn unmute(client: &Client, problem: String) -> Result<()> {
 
 fn add_request(name: String, url: String, delay: Duration) -> Result<pb::AddWebhookRequest> {
     let url = match url.as_str() {
-        "-" => std::io::read_to_string(std::io::stdin())?.trim().to_owned(),
+        "-" => read_secret("URL")?.trim().to_owned(),
         _ => url,
     };
     Ok(pb::AddWebhookRequest { name, url, delay_secs: delay.as_secs(), ..Default::default() })
 }
 
-async fn add(client: &Client, request: pb::AddWebhookRequest) -> Result<()> {
-    if request.is_critical_only || !request.stacks.is_empty() {
-        require_level(client, ALERT_FILTERS, "--stack or --severity").await?;
+/// Reads a secret from standard input, without the line ending that editors add.
+fn read_secret(what: &str) -> Result<String> {
+    let text = input::text(Path::new("-"))
+        .map_err(|why| CliError::Failed(format!("cannot read the {what}: {why}")))?;
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err(CliError::Usage(format!("standard input has no {what}"))),
+        secret => Ok(secret.to_owned()),
     }
+}
 
+async fn add(client: &Client, request: pb::AddWebhookRequest) -> Result<()> {
     let name = request.name.clone();
     let noun = if request.channel.is_some() { "receiver" } else { "webhook" };
     call(&format!("add {noun} {name}"), client.alerts().add_webhook(request)).await?;
@@ -201,20 +202,6 @@ async fn manage(
             out::print(&name)
         }
     }
-}
-
-/// Fails if the leader may be one that would ignore a part of the request.
-async fn require_level(client: &Client, needed: u32, what: &str) -> Result<()> {
-    let mut cluster = client.cluster();
-    let level =
-        call("ask for the status", cluster.status(pb::StatusRequest {})).await?.feature_level;
-    if level >= needed {
-        return Ok(());
-    }
-    Err(CliError::Failed(format!(
-        "{what} needs feature level {needed}, and the cluster is at level {level}\n\
-         hint: upgrade all managers, and let the level rise"
-    )))
 }
 
 async fn list_problems(client: &Client, args: &ListArgs) -> Result<()> {

@@ -70,7 +70,7 @@ pub(crate) async fn run(selection: &Selection, args: ConsoleArgs) -> Result<()> 
 
 /// Prints the link, and serves until the process ends.
 async fn serve(client: &Client, managers: Vec<Endpoint>, port: u16) -> Result<()> {
-    // A worker or an older manager should fail here, not in the browser.
+    // A worker, or a cluster that is too old, should fail here, not in the browser.
     let request = GetOverviewRequest::default();
     call("open the console", client.overview().get(request)).await?;
     let mut users = client.users();

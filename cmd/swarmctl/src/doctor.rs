@@ -2,7 +2,7 @@
 
 mod bundle;
 mod checks;
-mod collect;
+pub(crate) mod collect;
 mod report;
 
 use std::path::{Path, PathBuf};

@@ -144,7 +144,7 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
         hosts: args.hosts,
         ports: args.ports,
         token: args.settings.token()?,
-        forge: args.settings.forge.change(client).await?,
+        forge: args.settings.forge.change()?,
         registry_logins: args.settings.registry_logins()?,
     };
     let added = call("add the source", client.git_sources().add(request)).await?;
@@ -171,7 +171,7 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
         settings: Some(args.settings.apply_to(settings)?),
         builder: args.builder.apply_to(client, current.builder).await?,
         token,
-        forge: args.settings.forge.change(client).await?,
+        forge: args.settings.forge.change()?,
         role: args.role.map(|role| role.to_string()).unwrap_or_default(),
         registry_logins: args.settings.registry_logins()?,
         forgets_host_keys: args.trust_new_host_key,

@@ -12,7 +12,6 @@ use rpc::Refusal;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use types::Timestamp;
-use types::level::MIDDLEWARE;
 use wire::swarm::v1::{
     DisableIngressRequest, EnableIngressRequest, GetIngressRequest, IngressSettings, IngressStatus,
     ListRoutesRequest, ProxyStatus, RouteStatus,
@@ -127,9 +126,12 @@ impl EnableArgs {
             None => old.acme_directory.clone(),
         };
         let acme_roots = match &self.acme_ca {
-            Some(path) => std::fs::read_to_string(path).map_err(|why| {
-                CliError::Failed(format!("cannot read {}: {why}", path.display()))
-            })?,
+            Some(path) => {
+                let bytes = std::fs::read(path).map_err(|why| {
+                    CliError::Failed(format!("cannot read {}: {why}", path.display()))
+                })?;
+                text::decode_lossy(&bytes).into_owned()
+            }
             None if acme_directory == old.acme_directory => old.acme_roots,
             None => String::new(),
         };
@@ -154,7 +156,7 @@ impl EnableArgs {
             traefik_labels: self.traefik_labels.unwrap_or(old.traefik_labels),
             acme_directory,
             acme_email: self.acme_email.unwrap_or(old.acme_email).trim().to_owned(),
-            acme_roots: acme_roots.trim_start_matches('\u{feff}').to_owned(),
+            acme_roots,
         })
     }
 }
@@ -193,17 +195,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<()> {
 
 async fn enable(client: &Client, args: EnableArgs) -> Result<()> {
     let traefik_labels = args.traefik_labels;
-    // An older leader would ignore the setting.
-    if traefik_labels == Some(true) && deploy::feature_level(client).await? < MIDDLEWARE {
-        return Err(CliError::Failed(format!(
-            "--traefik-labels needs feature level {MIDDLEWARE}\nhint: upgrade all managers first"
-        )));
-    }
-
     let settings = args.apply(status(client).await?.settings.unwrap_or_default())?;
-    if !settings.acme_eab_key_id.is_empty() {
-        dns::require_level(client, "external account binding").await?;
-    }
 
     let request = EnableIngressRequest {
         states_external_account: true,
@@ -378,11 +370,7 @@ async fn print_routes(client: &Client, list: ListArgs) -> Result<()> {
 /// caller's next request.
 pub(crate) async fn serves_traefik_labels(client: &Client) -> Result<bool> {
     match status(client).await {
-        Err(error)
-            if error.is_unimplemented() || error.is_transient() || error.is(Refusal::NoManager) =>
-        {
-            Ok(false)
-        }
+        Err(error) if error.is_transient() || error.is(Refusal::NoManager) => Ok(false),
         status => Ok(status?.settings.is_some_and(|all| all.traefik_labels)),
     }
 }

@@ -7,7 +7,6 @@ mod alert;
 mod ca;
 mod cli;
 mod cluster;
-mod compat;
 mod completion;
 mod compose;
 mod console;

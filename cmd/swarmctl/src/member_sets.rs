@@ -60,11 +60,8 @@ impl MemberArgs {
         };
         let request =
             SetMemberOverrideRequest { target, scope: scope.into(), slot, withdraw: false };
-        match send(client, request.clone()).await {
-            // An older leader waits for no member.
-            Err(error) if error.is_unimplemented() => Ok(Given::default()),
-            sent => sent.map(|()| Given(Some(request))),
-        }
+        send(client, request.clone()).await?;
+        Ok(Given(Some(request)))
     }
 }
 

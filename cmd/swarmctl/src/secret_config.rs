@@ -98,7 +98,6 @@ async fn create(client: &Client, kind: Kind, args: &CreateArgs) -> Result<()> {
     if args.driver.is_some() && kind == Kind::Config {
         return Err(CliError::Usage("--driver: only secrets can come from a plugin".into()));
     }
-    // Check this here too, because managers before 0.4.0 accept a driver.
     if args.driver.is_some() {
         return Err(CliError::Failed(format!(
             "cannot create secret {}: secret drivers are not supported, so tasks would get an \

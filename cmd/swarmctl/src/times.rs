@@ -3,12 +3,12 @@
 //! Only people get local times. Output that a script may read stays in UTC.
 
 use std::io::IsTerminal;
-use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use calendar::Zone;
 use clap::ArgMatches;
+use jiff::tz::TimeZone;
 use types::Timestamp;
 
 use crate::out::human;
@@ -61,24 +61,14 @@ pub(crate) fn shown(nanos: u64) -> String {
     }
 }
 
-/// Returns the zone of `TZ`, or else of the machine. It is `None` if that has no known name.
+/// Returns the zone of `TZ`, or else of the machine. It is `None` if `TZ` is invalid.
 fn local_zone() -> Option<Zone> {
-    if let Ok(setting) = std::env::var("TZ") {
-        return zone_of(&setting);
+    match TimeZone::try_system() {
+        Ok(zone) => Some(zone.into()),
+        Err(_) if std::env::var_os("TZ").is_some() => None,
+        // A machine without a zone, as most containers are, uses UTC.
+        Err(_) => Some(TimeZone::UTC.into()),
     }
-
-    let link = Path::new("/etc/localtime");
-    match link.read_link() {
-        Ok(target) => zone_of(target.to_str()?),
-        Err(_) if link.exists() => zone_of(&std::fs::read_to_string("/etc/timezone").ok()?),
-        Err(_) => Zone::named("UTC"),
-    }
-}
-
-/// Reads a zone's name, or the path of its file.
-fn zone_of(setting: &str) -> Option<Zone> {
-    let setting = setting.trim().trim_start_matches(':');
-    Zone::named(setting.rsplit("zoneinfo/").next().unwrap_or(setting))
 }
 
 /// Parses `--since` or `--until`.
@@ -98,7 +88,7 @@ fn parse(text: &str, zone: Option<Zone>, now: Timestamp) -> Result<Since, String
         return Ok(Since::At(Timestamp::from_secs(seconds)));
     }
 
-    let today = zone.map_or_else(|| now.to_string(), |zone| zone.format(now));
+    let today = zone.as_ref().map_or_else(|| now.to_string(), |zone| zone.format(now));
     let (date, time) = match text.split_once(['T', 't', ' ']) {
         Some(parts) => parts,
         None if text.contains(':') => (today.get(..10).unwrap_or_default(), text),
@@ -135,7 +125,7 @@ mod tests {
     const NOW: Timestamp = Timestamp(1_767_360_217_000_000_000);
 
     fn in_berlin(text: &str) -> Result<Since, String> {
-        parse(text, zone_of(":/usr/share/zoneinfo/Europe/Berlin"), NOW)
+        parse(text, Zone::named("Europe/Berlin"), NOW)
     }
 
     #[test]
@@ -170,7 +160,7 @@ mod tests {
         }
 
         assert!(in_berlin("2026-03-29T02:30").unwrap_err().contains("skip"));
-        assert!(parse("2026-01-02", zone_of("CEST-2"), NOW).unwrap_err().contains("no zone"));
+        assert!(parse("2026-01-02", None, NOW).unwrap_err().contains("no zone"));
     }
 
     proptest! {

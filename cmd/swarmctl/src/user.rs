@@ -10,7 +10,6 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use types::Timestamp;
-use types::level::{GROWING_VOLUMES, LOGINS, QUOTAS};
 use wire::swarm::v1 as pb;
 
 use crate::client::{Client, call};
@@ -289,24 +288,6 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
     out::list(&listing, args)
 }
 
-/// Rejects a feature below its level. An earlier leader would ignore it.
-pub(crate) async fn require_level(
-    client: &Client,
-    attempt: &str,
-    feature: &str,
-    level: u32,
-) -> Result<()> {
-    let status = call(attempt, client.cluster().status(pb::StatusRequest {})).await?;
-    if status.feature_level < level {
-        Err(CliError::Failed(format!(
-            "cannot {attempt}: {feature} needs feature level {level}, not {}",
-            status.feature_level
-        )))
-    } else {
-        Ok(())
-    }
-}
-
 /// Returns a line for each limit of a quota, with what is used of it.
 fn quota_lines(grants: &pb::StackGrants) -> Vec<String> {
     let (quota, used) = (grants.quota.unwrap_or_default(), grants.used.unwrap_or_default());
@@ -330,18 +311,6 @@ fn quota_lines(grants: &pb::StackGrants) -> Vec<String> {
 /// If the cluster refuses.
 pub(crate) async fn grant(client: &Client, args: GrantArgs) -> Result<()> {
     let attempt = format!("change the grants of stack {}", args.stack);
-    if args.quota_tasks.max(args.quota_cpus).max(args.quota_memory) > Some(0) {
-        require_level(client, &attempt, "a quota", QUOTAS).await?;
-    }
-    if args.quota_replicated > Some(0) {
-        require_level(client, &attempt, "--quota-replicated", GROWING_VOLUMES).await?;
-    }
-    if !args.logins.is_empty() {
-        require_level(client, &attempt, "--login", LOGINS).await?;
-    }
-    if args.disown {
-        require_level(client, &attempt, "--disown", LOGINS).await?;
-    }
 
     // This comes first, because it also works for a stack that has never had a deployer.
     let previews::Granted { lines: mut previews, is_whole } =

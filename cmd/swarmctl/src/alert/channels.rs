@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use types::level::ALERT_CHANNELS;
 use types::webhook::{self, Channel};
 use wire::swarm::v1::{AddWebhookRequest, AlertChannelKind};
 
-use super::{FilterArgs, Manage, add_request, manage, require_level};
+use super::{FilterArgs, Manage, add_request, manage, read_secret};
 use crate::client::Client;
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::parse::scalar;
 
 /// The arguments that e-mail and ntfy share.
@@ -145,15 +144,5 @@ pub(super) fn name(kind: AlertChannelKind) -> &'static str {
 }
 
 async fn add(client: &Client, request: AddWebhookRequest, channel: &Channel) -> Result<()> {
-    require_level(client, ALERT_CHANNELS, "this receiver").await?;
     super::add(client, AddWebhookRequest { channel: Some(channel.into()), ..request }).await
-}
-
-/// Reads standard input, without the byte order mark and the line ending that editors add.
-fn read_secret(what: &str) -> Result<String> {
-    let input = std::io::read_to_string(std::io::stdin())?;
-    match input.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
-        "" => Err(CliError::Usage(format!("standard input has no {what}"))),
-        secret => Ok(secret.to_owned()),
-    }
 }

@@ -1,6 +1,6 @@
 //! `cluster unlock` and `cluster unlock-key`.
 
-use std::io::{self, BufRead, IsTerminal, Read};
+use std::io::{self, IsTerminal, Read};
 use std::time::Duration;
 
 use clap::Args;
@@ -76,9 +76,24 @@ fn read_key() -> io::Result<String> {
         terminal.write_str("Unlock key: ")?;
         return terminal.read_secure_line();
     }
-    let mut lines = io::stdin().lock().take(INPUT_BYTES_MAX).lines();
-    let line = lines.find(|line| !line.as_ref().is_ok_and(|line| line.trim().is_empty()));
-    line.unwrap_or_else(|| Err(io::Error::other("no key was given on standard input")))
+    first_line(io::stdin().lock().take(INPUT_BYTES_MAX))
+}
+
+/// Returns the first line that is not blank, without waiting for the end of the input.
+fn first_line(mut input: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    loop {
+        let has_ended = input.by_ref().take(1).read_to_end(&mut bytes)? == 0;
+        let text = text::decode_lossy(&bytes);
+        match text.trim_start().split_once('\n') {
+            Some((line, _)) => return Ok(line.trim_end().to_owned()),
+            None if !has_ended => {}
+            None if text.trim().is_empty() => {
+                return Err(io::Error::other("no key was given on standard input"));
+            }
+            None => return Ok(text.trim().to_owned()),
+        }
+    }
 }
 
 /// Prints or rotates the unlock key.

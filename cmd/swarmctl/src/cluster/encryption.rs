@@ -25,7 +25,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of nodes that a message lists.
 const NAMED_MAX: usize = 10;
 
-/// Returns the encryption status, or `None` if the leader is slow or older than 0.3.0.
+/// Returns the encryption status, or `None` if the leader is slow, or the call fails.
 pub(crate) async fn status(client: &Client) -> Option<EncryptionStatus> {
     let mut networks = client.networks();
     let pending = Box::pin(networks.get_encryption(GetEncryptionRequest {}));

@@ -93,23 +93,19 @@ fn text(status: &StatusResponse) -> String {
     text
 }
 
-/// Returns how many more managers can fail without quorum loss. A 0.1.0 follower cannot tell.
-pub(crate) fn fault_tolerance(s: &StatusResponse) -> Option<usize> {
-    if crate::compat::knows_no_peers(s) {
-        return None;
-    }
+/// Returns how many more managers can fail without quorum loss.
+pub(crate) fn fault_tolerance(s: &StatusResponse) -> usize {
     let voters = || s.members.iter().filter(|m| m.role() != Role::Learner);
     let reachable = voters().filter(|member| member.is_up()).count();
     let spare = types::quorum::margin(reachable, voters().count());
-    Some(if s.has_quorum { spare } else { 0 })
+    if s.has_quorum { spare } else { 0 }
 }
 
 fn margin(s: &StatusResponse) -> String {
     match fault_tolerance(s) {
-        None => "unknown".into(),
-        Some(0) => "can lose no manager".into(),
-        Some(1) => "can lose 1 manager".into(),
-        Some(n) => format!("can lose {n} managers"),
+        0 => "can lose no manager".into(),
+        1 => "can lose 1 manager".into(),
+        n => format!("can lose {n} managers"),
     }
 }
 
@@ -147,7 +143,6 @@ fn health(m: &Member) -> String {
     match m.disk.as_ref().map(DiskStatus::state) {
         _ if !kinds.is_empty() => kinds.join(","),
         Some(State::Ok) => "ok".into(),
-        // Managers at feature level 1 report only their disk status.
         Some(State::Full) => "disk-full".into(),
         _ => "-".into(),
     }
@@ -300,7 +295,7 @@ mod tests {
 
     #[test]
     fn a_follower_shows_a_peer_that_answers_as_reachable() {
-        for (version, expected) in [("0.4.0", "yes"), ("", "-")] {
+        for (version, expected) in [("0.8.0", "yes"), ("", "-")] {
             let member = Member { version: version.into(), ..Member::default() };
             assert_eq!(row(&member)[3], expected);
         }
@@ -327,7 +322,7 @@ mod tests {
                 members: members.chars().map(member).collect(),
                 ..<_>::default()
             };
-            assert_eq!(fault_tolerance(&status), Some(margin), "{members}");
+            assert_eq!(fault_tolerance(&status), margin, "{members}");
         }
     }
 

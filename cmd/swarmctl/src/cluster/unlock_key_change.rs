@@ -4,10 +4,10 @@
 use std::fs::File;
 use std::os::fd::AsFd;
 
-use control::cluster::lock::{CHOSEN_KEY_METADATA, TAKES_KEY_METADATA};
+use control::cluster::lock::CHOSEN_KEY_METADATA;
 use seal::Key;
 use tonic::metadata::MetadataValue;
-use tonic::{Code, Request, Response};
+use tonic::{Code, Request};
 use wire::api;
 
 use super::autolock::{AUTOLOCK_OFF, cluster_key};
@@ -35,7 +35,7 @@ pub(super) struct KeyChange {
 }
 
 impl KeyChange {
-    /// Generates and shows the key, if one is needed and the leader would use it.
+    /// Generates and shows the key, if one is needed.
     ///
     /// # Errors
     /// Fails if the request fails, there is no key to rotate, or the key cannot be printed.
@@ -44,35 +44,18 @@ impl KeyChange {
         wanted: KeyChangeReason,
         text: &dyn Fn(&str) -> String,
     ) -> Result<Self> {
-        struct KeyStatus {
-            has_key: bool,
-            /// Whether the leader uses a key that the client generates.
-            takes_key: bool,
-        }
-
-        let ask = async {
-            let answer = client.ca().get_unlock_key(api::GetUnlockKeyRequest {}).await?;
-            Ok(Response::new(KeyStatus {
-                has_key: !answer.get_ref().unlock_key.is_empty(),
-                takes_key: answer.metadata().contains_key(TAKES_KEY_METADATA),
-            }))
-        };
-
-        let status = match call("read the unlock key", ask).await {
-            Ok(status) => status,
-            // A 0.1.0 leader gives a clearer error for the update itself.
-            Err(error) if error.is_unimplemented() => return Ok(Self::default()),
-            Err(error) => return Err(error),
-        };
+        let request = api::GetUnlockKeyRequest {};
+        let current = call("read the unlock key", client.ca().get_unlock_key(request)).await?;
+        let has_key = !current.unlock_key.is_empty();
 
         let needs_key = match wanted {
-            KeyChangeReason::Rotation if !status.has_key => {
+            KeyChangeReason::Rotation if !has_key => {
                 return Err(CliError::Failed(AUTOLOCK_OFF.into()));
             }
             KeyChangeReason::Rotation => true,
-            KeyChangeReason::Autolock => !status.has_key,
+            KeyChangeReason::Autolock => !has_key,
         };
-        if !needs_key || !status.takes_key {
+        if !needs_key {
             return Ok(Self::default());
         }
 

@@ -118,12 +118,10 @@ pub(crate) struct UpdateArgs {
 /// # Errors
 /// Fails if a flag is invalid, or the cluster rejects the new settings.
 pub(super) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
-    let Some(port @ UserPort::At(_)) = args.user_port else {
-        return apply(client, args).await;
-    };
-    crate::user::port::require_level(client).await?;
     apply(client, args).await?;
-    crate::user::port::wait_until_open(client, port).await;
+    if let Some(port @ UserPort::At(_)) = args.user_port {
+        crate::user::port::wait_until_open(client, port).await;
+    }
     Ok(())
 }
 
@@ -227,6 +225,12 @@ async fn change(client: &Client, args: &UpdateArgs, key: &KeyChange) -> Result<&
     if cluster.spec.as_ref() == Some(&spec) {
         return Ok("The cluster is as asked for already.");
     }
+
+    // An older cluster must be able to hold its level before an upgrade, and to raise it.
+    let old_spec = cluster.spec.clone().unwrap_or_default();
+    let changes_only_policy = without_level_policy(old_spec) == without_level_policy(spec.clone());
+    let client = if changes_only_policy { &client.at_any_level() } else { client };
+
     let request = api::UpdateClusterRequest {
         cluster_id: cluster.id.clone(),
         cluster_version: cluster.meta.as_ref().and_then(|m| m.version),
@@ -235,6 +239,11 @@ async fn change(client: &Client, args: &UpdateArgs, key: &KeyChange) -> Result<&
     };
     call("update the cluster", client.control().update_cluster(key.attach(request))).await?;
     Ok(UPDATED)
+}
+
+fn without_level_policy(mut spec: ClusterSpec) -> ClusterSpec {
+    spec.annotations.get_or_insert_default().labels.remove(POLICY_LABEL);
+    spec
 }
 
 fn updated_cluster_spec(mut spec: ClusterSpec, args: &UpdateArgs) -> Result<ClusterSpec> {

@@ -56,7 +56,7 @@ fn dockerfile(build: &Build) -> String {
 
     let named = build.flags.iter().find_map(|flag| flag.strip_prefix("--file="));
     let path = named.map_or_else(|| format!("{}/Dockerfile", build.context), str::to_owned);
-    std::fs::read_to_string(path).unwrap_or_default()
+    text::decode_lossy(&std::fs::read(path).unwrap_or_default()).into_owned()
 }
 
 fn build_arguments(build: &Build) -> BTreeMap<&str, &str> {

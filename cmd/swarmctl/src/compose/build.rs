@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use compose::{Build, Pull, Service, Stack};
-use deploy::builds::{Built, Suspicion, uses_of_name};
+use deploy::builds::{Built, Suspicion};
 use deploy::release::{checkout_of, revision_of};
 use manager_client::pin;
 use types::image::{Builder, build_name};
-use types::level::PROJECT_BUILDS;
 use wire::api;
 
 use super::build_platforms::{self, BuildPlatforms};
@@ -84,7 +83,7 @@ impl<'a> Images<'a> {
 
     /// Stages the images of another project instead of building them.
     pub(super) async fn take_from(&mut self, stack: &Stack, source: &str) -> Result<()> {
-        self.built = Built::begin(self.client, &stack.name).await?;
+        self.built = Built::new(&stack.name);
         images_from::stage(self.client, stack, source, &mut self.built).await
     }
 
@@ -105,7 +104,7 @@ impl<'a> Images<'a> {
             push::require_permission(client, &service.image).await?;
         }
 
-        self.built = Built::begin(client, &stack.name).await?;
+        self.built = Built::new(&stack.name);
         let nodes = Nodes::fetch(client).await;
         let platforms = BuildPlatforms::fetch(client, builds.home).await?;
         let local_platform = build_platforms::of_local_engine().await;
@@ -160,14 +159,10 @@ impl<'a> Images<'a> {
     async fn push(&mut self, made: &Made<'_>, nodes: &Nodes) -> Result<bool> {
         let Made { image, tags, revision, checkout, builder } = made;
         let project = self.built.project();
-        let origin = match (self.built.is_staged(), self.is_push) {
-            (true, false) => Origin::Build { project, builder: *builder, checkout, revision },
-            (true, true) => Origin::Explicit,
-            (false, true) => Origin::Unknown,
-            (false, false) => {
-                warn_of_shared_name(self.client, project, image).await?;
-                Origin::Unknown
-            }
+        let origin = if self.is_push {
+            Origin::Explicit
+        } else {
+            Origin::Build { project, builder: *builder, checkout, revision }
         };
 
         let pushed = push::from_engine(self.client, image, tags, nodes, origin).await?;
@@ -219,19 +214,6 @@ fn builder_of(stack: &Stack, is_published: bool) -> Builder {
     } else {
         Builder::Named
     }
-}
-
-async fn warn_of_shared_name(client: &Client, project: &str, image: &str) -> Result<()> {
-    let uses = uses_of_name(client, image).await?;
-    if let Some(other) = uses.iter().find(|used| used.project != project) {
-        out::note_with_hints(&format!(
-            "warning: project {} also uses image {image}, and below feature level {PROJECT_BUILDS} \
-             its next deploy may get this build\nhint: upgrade all managers, or use a different \
-             image name in each project",
-            other.project
-        ));
-    }
-    Ok(())
 }
 
 fn warn_of_withheld_tag(image: &str, tag: &str) {
@@ -356,9 +338,7 @@ async fn is_available(
         else {
             return Ok(!lost::includes(client, stored.pinned.reference()).await);
         };
-        // At a lower level, the image may as well be from this project's `compose build`. Building
-        // it again is right in both cases.
-        return Ok(running.is_some() && deploy::feature_level(client).await? >= PROJECT_BUILDS);
+        return Ok(running.is_some());
     }
     let has_image = service.build.as_ref().is_some_and(|build| build.has_image);
     if !has_image || service.pull == Some(Pull::Never) {

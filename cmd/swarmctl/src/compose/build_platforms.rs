@@ -5,7 +5,6 @@ use std::process::Command;
 use compose::{Build, Stack};
 use deploy::platforms::{Fleet, Target};
 use types::image::qualified;
-use types::level::IMAGE_PLATFORMS;
 use wire::api::{Service, ServiceSpec};
 
 use crate::client::Client;
@@ -20,8 +19,6 @@ use crate::service::update::image_of;
 pub(super) struct BuildPlatforms {
     fleet: Fleet,
     deployed: Vec<Service>,
-    /// Whether the cluster stores images for several platforms.
-    has_lists: bool,
 }
 
 /// The services that decide the platforms of an image.
@@ -40,8 +37,7 @@ impl BuildPlatforms {
             fleet.keep_only(node_id);
         }
 
-        let has_lists = deploy::feature_level(client).await? >= IMAGE_PLATFORMS;
-        Ok(Self { fleet, deployed: deploy::services(client, None).await?, has_lists })
+        Ok(Self { fleet, deployed: deploy::services(client, None).await? })
     }
 
     /// Returns the platform that the nodes need, unless the user has named one.
@@ -90,12 +86,6 @@ impl BuildPlatforms {
                 "no node for image {image} has a platform of build.platforms, so the list is \
                  ignored"
             ),
-            (Some(first), _) if !self.has_lists => format!(
-                "image {image} is built only for {}, because several platforms need feature level \
-                 {IMAGE_PLATFORMS}\nhint: upgrade all managers, and see `swarmctl cluster status` \
-                 for what the level waits for",
-                first.text
-            ),
             (_, Some(text)) => format!(
                 "image {image} is not built for {text}\nhint: list each architecture once, in a \
                  form such as linux/amd64"
@@ -103,10 +93,6 @@ impl BuildPlatforms {
             (_, None) => return targets,
         };
         out::note_with_hints(&format!("warning: {warning}"));
-
-        if !self.has_lists {
-            targets.truncate(1);
-        }
         targets
     }
 

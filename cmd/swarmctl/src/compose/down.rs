@@ -4,7 +4,6 @@ use std::io::{IsTerminal, stderr, stdin};
 
 use clap::Args;
 use deploy::release::with_lease;
-use types::level::STOPPED_SERVICES;
 use wire::api;
 use wire::swarm::v1::LocalVolume;
 
@@ -98,13 +97,7 @@ async fn take_down(
     }
 
     if args.timeout.is_some() {
-        if deploy::feature_level(client).await? < STOPPED_SERVICES {
-            out::note(&format!(
-                "warning: --timeout is ignored below feature level {STOPPED_SERVICES}"
-            ))
-        } else {
-            stop::stop(client, services.clone(), args.timeout, false).await?
-        }
+        stop::stop(client, services.clone(), args.timeout, false).await?;
     }
 
     match remove(client, &deployed.name, (&services, &kept), args).await {

@@ -95,8 +95,6 @@ pub(super) async fn run(
     let host = Host::current();
     let mut name = project.name(&host)?;
     if command.is_for_all_previews() {
-        let level = types::level::TEAM_PREVIEWS;
-        crate::user::require_level(client, "use the variables", "--previews", level).await?;
         name = Scope::AllPreviews(&name).name();
     }
     let mut request = pb::ChangeVariablesRequest {
@@ -215,7 +213,7 @@ async fn change(client: &Client, request: pb::ChangeVariablesRequest) -> Result<
 
 /// Says when a change of a project's variables reaches its services.
 async fn effect(client: &Client, project: &str) -> String {
-    // The change has been made, so an error here, as from an older manager, must not fail it.
+    // The change has been made, so an error here must not fail it.
     match crate::git::get(client, project).await {
         Ok(source) if source.status == "paused" => {
             format!("this takes effect when the Git source of project {project} is resumed")

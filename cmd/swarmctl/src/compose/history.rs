@@ -34,7 +34,7 @@ pub(super) struct HistoryArgs {
 }
 
 pub(super) async fn run(client: &Client, project: &ProjectArgs, args: &HistoryArgs) -> Result<()> {
-    let stack = super::rollback::stack(client, project).await?;
+    let stack = project.name(&compose::Host::current())?;
     let mut releases = deploy::release::list(client, &stack).await?;
     if let Some(number) = args.release {
         return show(client, &stack, &releases, number).await;

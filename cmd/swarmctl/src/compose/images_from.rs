@@ -6,11 +6,9 @@ use compose::{Pull, Service, Stack};
 use deploy::builds::Built;
 use manager_client::pin;
 use types::image::{is_stored, short_name};
-use types::level::PROJECT_BUILDS;
 use wire::api;
 use wire::swarm::v1::{CopyBuildRequest, ImageOrigin};
 
-use super::lifecycle;
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out;
@@ -60,7 +58,6 @@ pub(crate) async fn preview(client: &Client, stack: &mut Stack, source: &str) ->
 
 /// Finds the images. The source must have one for each service with a build section.
 async fn find_all(client: &Client, stack: &Stack, source: &str) -> Result<Originals> {
-    lifecycle::require_level(client, PROJECT_BUILDS, "--images-from").await?;
     let deployed = deploy::services(client, Some(source)).await?;
     let refuse = |what: &str| {
         Err(CliError::Failed(format!(

@@ -6,7 +6,7 @@ use types::ServiceOptions;
 use wire::api::{self, Service, ServiceSpec};
 
 use crate::client::{Client, retry_on_conflict};
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::resolve::{self, Named};
 
 pub(super) fn options_of(service: &Service) -> ServiceOptions {
@@ -47,15 +47,4 @@ pub(super) async fn update(
         service::update_with_consequences(client, &attempt, request).await
     };
     retry_on_conflict(send).await
-}
-
-/// Fails unless the cluster has a feature level. `what` names the feature.
-pub(super) async fn require_level(client: &Client, level: u32, what: &str) -> Result<()> {
-    if deploy::feature_level(client).await? < level {
-        Err(CliError::Failed(format!(
-            "{what} needs feature level {level}; nothing was changed\nhint: upgrade all managers"
-        )))
-    } else {
-        Ok(())
-    }
 }

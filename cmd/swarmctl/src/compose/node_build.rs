@@ -117,7 +117,7 @@ impl NodeBuilds {
     ) -> std::result::Result<(), Stop> {
         let planned = self.plan(client, stack).await?;
         if !planned.is_empty() {
-            *built = Built::begin(client, &stack.name).await?;
+            *built = Built::new(&stack.name);
         }
 
         for image in planned {

@@ -10,7 +10,6 @@ use compose::{Host, Project, Stack};
 use serde_json::json;
 use types::copies::preview_stack;
 use types::git::{Hold, Outcome};
-use types::level::TEAM_PREVIEWS;
 use types::variables::Scope;
 use wire::swarm::v1 as pb;
 
@@ -44,16 +43,6 @@ pub(super) enum Prepared {
     Done,
     /// The command itself. If it succeeds, this URL is printed.
     Run(Option<String>),
-}
-
-/// Says why an older manager does not know a call.
-pub(crate) fn explain(error: CliError) -> CliError {
-    if error.is_unimplemented() {
-        let text = "previews and drills need feature level 6\nhint: upgrade all managers";
-        CliError::Failed(text.to_owned())
-    } else {
-        error
-    }
 }
 
 /// Returns what the files must be loaded with.
@@ -130,16 +119,13 @@ async fn describe(client: &Client, request: &pb::OpenPreviewRequest) -> Result<p
 
 async fn send(client: &Client, request: pb::OpenPreviewRequest) -> Result<pb::PreviewStatus> {
     let attempt = format!("open preview {}", request.name);
-    call(&attempt, client.copies().open_preview(request)).await.map_err(explain)
+    call(&attempt, client.copies().open_preview(request)).await
 }
 
 /// Returns a preview. One that does not exist has as its stack the name for its variables.
 async fn find_or_name(client: &Client, parent: &str, name: &str) -> Result<pb::PreviewStatus> {
     if let Some(found) = find(client, parent, name).await? {
         return Ok(found);
-    }
-    if deploy::feature_level(client).await? < TEAM_PREVIEWS {
-        return Err(CliError::NoSuch { kind: "preview", wanted: name.to_owned() });
     }
 
     let scope = Scope::NewPreview { parent, stack: &preview_stack(name, parent) };
@@ -241,7 +227,7 @@ fn services(
 async fn list(client: &Client, parent: &str) -> Result<Vec<pb::PreviewStatus>> {
     let request = pb::ListPreviewsRequest { stack: parent.to_owned() };
     let listed = call("list the previews", client.copies().list_previews(request)).await;
-    Ok(listed.map_err(explain)?.previews)
+    Ok(listed?.previews)
 }
 
 async fn find(client: &Client, parent: &str, name: &str) -> Result<Option<pb::PreviewStatus>> {
@@ -260,7 +246,7 @@ async fn remove(client: &Client, parent: &str, name: &str, dry_run: bool) -> Res
         // A leader may be lost before it answers, and a second request does no harm.
         let send =
             || async { call(&attempt, client.copies().remove_preview(request.clone())).await };
-        Wait::begin().ask(send).await.map_err(explain)?.existed
+        Wait::begin().ask(send).await?.existed
     };
 
     if !exists {

@@ -55,35 +55,16 @@ pub(super) fn number(text: &str) -> Result<u64, &'static str> {
     number.ok_or("expected the number of a release, as in the history")
 }
 
-/// Returns the name of the project, which needs no files if it is given.
-pub(super) async fn stack(client: &Client, project: &ProjectArgs) -> Result<String> {
-    let needed = types::level::RELEASES;
-    if deploy::feature_level(client).await? < needed {
-        return Err(CliError::Failed(format!(
-            "releases need feature level {needed}, which a cluster has once all its managers run \
-             swarmd 0.4.0 and the level is not held"
-        )));
-    }
-    project.name(&Host::current())
-}
-
 pub(super) async fn run(
     client: &Client,
     project: &ProjectArgs,
     args: &RollbackArgs,
     dry_run: bool,
 ) -> Result<()> {
-    if args.with_data {
-        require_snapshots(client).await?;
-    }
-    if !args.snapshot.is_empty() {
-        super::lifecycle::require_level(client, types::level::WRITERS, "--snapshot").await?;
-    }
-
     let mut report = Report::begin(args.quiet || dry_run);
     let must_ask = args.with_data && !args.yes && !dry_run;
     let request = RollbackReleaseRequest {
-        stack: stack(client, project).await?,
+        stack: project.name(&Host::current())?,
         number: args.release.unwrap_or_default(),
         dry_run: dry_run || must_ask,
         local_user: release::local_user(),
@@ -145,18 +126,6 @@ async fn send(client: &Client, request: RollbackReleaseRequest) -> Result<Rollba
         ))),
         answer => answer,
     }
-}
-
-/// Refuses a cluster whose leader might ignore `--with-data`, and return only the images.
-async fn require_snapshots(client: &Client) -> Result<()> {
-    let needed = types::level::LOCAL_SNAPSHOTS;
-    if deploy::feature_level(client).await? < needed {
-        return Err(CliError::Failed(format!(
-            "--with-data needs feature level {needed}, which a cluster has once all its managers \
-             run swarmd 0.5.0 and the level is not held"
-        )));
-    }
-    Ok(())
 }
 
 fn print_warnings(answer: &RollbackReleaseResponse) {

@@ -10,7 +10,6 @@ use clap::Args;
 use compose::{Dialect, Host, Overrides, Project};
 use deploy::{OneOffOptions, Plan};
 use nix::unistd::{dup, dup2_stdout};
-use types::level::ONE_OFFS;
 use types::one_off::OneOff;
 use wire::api::Service;
 
@@ -19,7 +18,7 @@ use super::build::{Builds, Images};
 use super::start::Start;
 use super::streams::StreamArgs;
 use super::up::{self, PartialUp, UpArgs};
-use super::{ProjectArgs, lifecycle, report, snapshots};
+use super::{ProjectArgs, report, snapshots};
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::out;
@@ -194,7 +193,6 @@ pub(super) async fn run(client: &Client, files: &ProjectArgs, args: &RunArgs) ->
         .map_err(report::error)?;
 
     let options = args.job_options(&project, service)?;
-    lifecycle::require_level(client, ONE_OFFS, "a one-off command").await?;
 
     let diverted = DivertedOutput::start()?;
     start_dependencies(client, files, &project, dependencies, args).await?;

@@ -47,7 +47,7 @@ pub(super) async fn run(
     args: &SnapshotsArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let stack = super::rollback::stack(client, project).await?;
+    let stack = project.name(&compose::Host::current())?;
     if let Some(Command::Rm { release }) = args.command {
         return remove(client, &stack, release, dry_run).await;
     }

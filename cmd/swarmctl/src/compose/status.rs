@@ -44,7 +44,7 @@ fn survives(application: &Application) -> Option<bool> {
     worst.verdict.as_ref().map_or(Some(worst.remedy.is_empty()), Verdict::survives)
 }
 
-/// Lists what prevents that. An older leader names only the effects of the worst loss.
+/// Lists what prevents that. A preview or a drill has only the effects of the worst loss.
 fn obstacles(worst: &WorstCase) -> String {
     if let Some(verdict) = &worst.verdict {
         return verdict.lines().join("\n");

@@ -1,7 +1,6 @@
 //! `compose stop`.
 
 use clap::Args;
-use types::level::STOPPED_SERVICES;
 use types::options::STOPPED_LABEL;
 use wire::api::{Service, ServiceSpec, TaskState};
 
@@ -52,10 +51,6 @@ pub(super) async fn stop(
         let is_active = service_tasks.any(|task| replicas::state(task) <= TaskState::Running);
         !is_job(service) || options_of(service).schedule.is_some() || is_active
     });
-
-    if !services.is_empty() {
-        lifecycle::require_level(client, STOPPED_SERVICES, "stopping a service").await?;
-    }
 
     // The label's value is the time after which tasks are killed, or `true` for their own setting.
     let value =

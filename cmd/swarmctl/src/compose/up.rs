@@ -411,7 +411,7 @@ async fn complete(client: Option<&Client>, mut project: Project, host: &Host) ->
 pub(super) async fn set_deployed(client: &Client, project: &mut Project) -> Result<()> {
     let services = deploy::services(client, Some(&project.name)).await?;
     let specs: Vec<_> = services.iter().flat_map(|service| &service.spec).collect();
-    project.set_deployed(&specs, deploy::feature_level(client).await?);
+    project.set_deployed(&specs);
     deploy::learn_volumes(client, project).await
 }
 

@@ -17,7 +17,6 @@ use wire::swarm::v1::{
 };
 
 use crate::client::{Client, call};
-use crate::compat;
 use crate::error::{CliError, Result};
 
 /// The maximum number of nodes to examine at once. Each node connects to every manager.
@@ -50,7 +49,7 @@ pub(super) async fn evidence(client: Result<Client>, with_tasks: bool) -> Eviden
     let collected = async { collect(&client?, with_tasks).await };
     let collected = collected.await;
     collected.unwrap_or_else(|error| Evidence {
-        daemon_error: Some(reason(&error)),
+        daemon_error: Some(error.to_string()),
         is_denied: matches!(
             error,
             CliError::Call {
@@ -70,19 +69,11 @@ async fn is_user(client: &Client) -> bool {
     user.is_ok_and(|user| !user.name.is_empty())
 }
 
-fn reason(error: &CliError) -> String {
-    if compat::cannot_examine(error) {
-        "the node or the leader runs a version of swarmd before 0.3.0".to_owned()
-    } else {
-        error.to_string()
-    }
-}
-
 async fn collect(client: &Client, with_tasks: bool) -> Result<Evidence> {
     let request = SurveyRequest { with_tasks };
     let survey = match call("ask the daemon", client.doctor().survey(request)).await {
-        // The port for users does not serve this call, which looks like an old daemon.
-        Err(error) if error.is_unimplemented() && is_user(client).await => {
+        // The port for users does not serve this call, not even to an admin.
+        Err(error) if !error.is_transient() && !error.is_forbidden() && is_user(client).await => {
             let refusal = tonic::Status::permission_denied("a user may not examine nodes");
             Err(CliError::call("ask the daemon", &refusal))
         }
@@ -141,7 +132,7 @@ async fn examine_nodes(client: &Client, evidence: &mut Evidence) {
                 evidence.examined.insert(id, examination);
             }
             Err(error) => {
-                evidence.failed.insert(id, reason(&error));
+                evidence.failed.insert(id, error.to_string());
             }
         }
     }
@@ -175,10 +166,12 @@ fn request_for(survey: &SurveyResponse, id: &str) -> ExamineRequest {
         peer_ips: plain.map(|node| node.ip.clone()).collect(),
         proxy_addrs: proxies.take(PEERS_MAX).collect(),
         data_path_port: survey.data_path_port,
+        volumes: Vec::new(),
     }
 }
 
-async fn through_leader(
+/// Examines any node that has a session with the leader.
+pub(crate) async fn through_leader(
     client: &Client,
     id: &str,
     request: ExamineRequest,

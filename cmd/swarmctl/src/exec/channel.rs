@@ -11,7 +11,6 @@ use wire::swarm::v1::{EngineAnswer, ExecInput, ExecOutput};
 
 use super::streams::{INPUT_WINDOW, READ_BYTES_MAX};
 use crate::client::{Client, call, map_transport_error};
-use crate::compat;
 use crate::error::{CliError, Result};
 
 /// The capacity of the queue of outgoing messages.
@@ -31,12 +30,8 @@ impl Channel {
         let (sender, inputs) = mpsc::channel(QUEUE);
         let _never_full = sender.try_send(ExecInput { input: Some(first) });
         let mut exec = client.exec();
-        let outputs = call(&attempt, exec.run(ReceiverStream::new(inputs))).await;
-        Ok(Self {
-            sender,
-            outputs: outputs.map_err(|error| compat::explain_refused_exec(&attempt, error))?,
-            attempt,
-        })
+        let outputs = call(&attempt, exec.run(ReceiverStream::new(inputs))).await?;
+        Ok(Self { sender, outputs, attempt })
     }
 
     /// Sends a message. If the call has ended, [`Self::next`] says why.
@@ -53,8 +48,7 @@ impl Channel {
             Some(output) => return Ok(output),
             None => "the connection to the node ended".to_owned(),
         };
-        let error = CliError::Failed(format!("cannot {}: {why}", self.attempt));
-        Err(compat::explain_refused_exec(&self.attempt, error))
+        Err(CliError::Failed(format!("cannot {}: {why}", self.attempt)))
     }
 
     /// Waits for the message with which the node accepts the call.

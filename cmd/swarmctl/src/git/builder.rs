@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::Args;
 use types::Subnet;
-use types::level::SOURCE_BUILDS;
 use wire::swarm::v1 as pb;
 
 use crate::client::Client;
@@ -59,7 +58,6 @@ impl BuilderArgs {
         if *self == Self::default() {
             return Ok(None);
         }
-        require_level(client, "--build-on").await?;
 
         let mut builder = current.unwrap_or_default();
         match self.build_on.as_deref() {
@@ -88,16 +86,6 @@ impl BuilderArgs {
         }
         Ok(Some(builder))
     }
-}
-
-/// A leader of an earlier release would ignore the flag.
-pub(super) async fn require_level(client: &Client, flag: &str) -> Result<()> {
-    if deploy::feature_level(client).await? >= SOURCE_BUILDS {
-        return Ok(());
-    }
-    Err(CliError::Failed(format!(
-        "{flag} needs feature level {SOURCE_BUILDS}\nhint: upgrade all managers"
-    )))
 }
 
 /// Describes a build node in one line.

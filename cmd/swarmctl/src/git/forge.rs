@@ -4,10 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use types::git::ForgeKind;
-use types::level::FORGES;
 use wire::swarm::v1 as pb;
 
-use crate::client::Client;
 use crate::error::{CliError, Result};
 
 /// Where a source reports its attempts.
@@ -27,7 +25,7 @@ pub(super) struct ForgeArgs {
 
 impl ForgeArgs {
     /// Returns the change that the flags ask for, if any.
-    pub(super) async fn change(&self, client: &Client) -> Result<Option<pb::GitForgeChange>> {
+    pub(super) fn change(&self) -> Result<Option<pb::GitForgeChange>> {
         let kind = self.forge.clone().unwrap_or_default();
         let usage = |text: &str| Err(CliError::Usage(text.to_owned()));
         let path = match (&self.status_token_file, kind.as_str()) {
@@ -44,9 +42,6 @@ impl ForgeArgs {
         if token.is_empty() {
             return usage("--status-token-file has no token; nothing was changed");
         }
-        // An older leader would ignore the field.
-        let flag = "--status-token-file";
-        crate::user::require_level(client, "post commit statuses", flag, FORGES).await?;
 
         let url = self.forge_url.clone().unwrap_or_default();
         Ok(Some(pb::GitForgeChange { kind, url, token }))

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use types::git::{AttemptState, BranchState, Hold, short};
-use types::level::TEAM_PREVIEWS;
 use wire::swarm::v1 as pb;
 
 use super::show;
@@ -38,7 +37,7 @@ pub(super) fn print(source: &pb::GitSource) -> Result<()> {
         }
     }
 
-    // These branches are gone, or the feature level has no queue.
+    // These branches are gone.
     for preview in &source.previews {
         if source.branches.iter().all(|status| status.branch != preview.branch) {
             print_attempt(source, &preview.branch, &preview.attempt.clone().unwrap_or_default())?;
@@ -67,26 +66,17 @@ fn print_attempt(source: &pb::GitSource, branch: &str, attempt: &pb::GitAttempt)
 /// Returns why an attempt has not deployed its commit, and what to do.
 fn verdict(source: &pb::GitSource, branch: &str, attempt: &pb::GitAttempt) -> String {
     let pb::GitAttempt { message, hold, .. } = attempt;
-    let has_queue = !source.branches.is_empty();
-    if hold.is_empty() || hold == Hold::Files.name() || !has_queue {
+    if hold.is_empty() || hold == Hold::Files.name() {
         return message.clone();
     }
 
     let stack = &source.stack;
-    let branch = shell_word(branch);
+    let branch = text::quote(branch);
     let commit = short(&attempt.commit);
     format!(
         "{message}\nhint: to deploy it as it is, run `swarmctl git sync {stack} --preview {branch} \
          --accept {commit}`"
     )
-}
-
-/// Quotes the name of a branch if a shell would read it otherwise. Whoever can push chooses it.
-fn shell_word(text: &str) -> String {
-    if text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// Requests an attempt for the preview of a branch, and waits for its result.
@@ -97,7 +87,6 @@ pub(super) async fn sync(
 ) -> Result<()> {
     let stack = request.stack.clone();
     let branch = request.preview.clone();
-    crate::user::require_level(client, "sync the source", "--preview", TEAM_PREVIEWS).await?;
     call("sync the source", client.git_sources().sync(request)).await?;
 
     let status_in = |source: &pb::GitSource| {
@@ -140,16 +129,5 @@ fn report(source: &pb::GitSource, status: &pb::GitBranchStatus) -> Result<()> {
         Err(CliError::NotConverged(format!("{subject} is {state}: {why}")))
     } else {
         Err(CliError::Failed(format!("{subject} is {state}: {why}")))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::shell_word;
-
-    #[test]
-    fn a_branch_stays_one_word_in_a_suggested_command() {
-        assert_eq!(shell_word("feature/Ü_1.2"), "feature/Ü_1.2");
-        assert_eq!(shell_word("a;$(b)'c"), r"'a;$(b)'\''c'");
     }
 }

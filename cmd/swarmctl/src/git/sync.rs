@@ -36,9 +36,6 @@ pub(crate) struct SyncArgs {
 
 pub(super) async fn run(client: &Client, args: &SyncArgs) -> Result<()> {
     let SyncArgs { stack, dry_run, .. } = args;
-    if args.pull {
-        super::builder::require_level(client, "--pull").await?;
-    }
     let request = pb::SyncGitSourceRequest {
         stack: stack.clone(),
         dry_run: *dry_run,

@@ -11,7 +11,7 @@ use crate::out::{self, escape};
 /// The request needs a leader, but `cluster status` must not hang without one.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Prints the notice, unless the leader is slow or too old to know.
+/// Prints the notice, unless the leader is slow.
 pub(crate) async fn note(client: &Client) {
     let mut alerts = client.alerts();
     let request = Box::pin(alerts.list_newer_images(ListNewerImagesRequest {}));

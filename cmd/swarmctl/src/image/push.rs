@@ -15,7 +15,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 use types::image::{Blob, Builder, Manifest, short_name};
-use types::level::{IMAGE_PLATFORMS, PROJECT_BUILDS};
 use wire::swarm::v1::{BlobChunk, CommitImageAsRequest, CommitImageResponse, ImageManifest};
 
 use super::platforms::{Nodes, Platform};
@@ -37,8 +36,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// What the cluster is told about the origin of an image.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Origin<'a> {
-    /// Nothing, because its feature level is too low.
-    Unknown,
     /// The user pushes the image for all projects.
     Explicit,
     /// A project has built it in a checkout, from a git revision.
@@ -85,17 +82,8 @@ fn name(text: &str) -> Result<String, &'static str> {
 
 pub(super) async fn run(client: &Client, args: &PushArgs) -> Result<()> {
     let nodes = &Nodes::fetch(client).await;
-    let level = deploy::feature_level(client).await?;
-    let origin = if level >= PROJECT_BUILDS { Origin::Explicit } else { Origin::Unknown };
-
-    // A leader of 0.6.0 would take the blobs, and then not understand the list.
+    let origin = Origin::Explicit;
     let platforms = &args.platform[..];
-    if level < IMAGE_PLATFORMS && platforms.iter().any(|platform| *platform != platforms[0]) {
-        return Err(CliError::Failed(format!(
-            "an image for several platforms needs feature level {IMAGE_PLATFORMS}\nhint: upgrade \
-             all managers, and see `swarmctl cluster status` for what the level waits for"
-        )));
-    }
 
     let Some(path) = &args.file else {
         for name in &args.images {
@@ -447,21 +435,20 @@ async fn try_push(
     }
 
     let for_all = CommitImageAsRequest { manifest: Some(manifest.into()), ..Default::default() };
-    let committed = match origin {
-        Origin::Unknown => store.commit(ImageManifest::from(manifest)).await,
-        Origin::Explicit => store.commit_as(for_all).await,
-        Origin::Build { project, builder, checkout, revision } => {
-            let request = CommitImageAsRequest {
-                project: project.to_owned(),
-                builder: builder.name().to_owned(),
-                checkout: checkout.to_owned(),
-                revision: revision.to_owned(),
-                ..for_all
-            };
-            store.commit_as(request).await
-        }
-    }
-    .map_err(|status| CliError::call(&what, &map_transport_error(status)))?;
+    let request = match origin {
+        Origin::Explicit => for_all,
+        Origin::Build { project, builder, checkout, revision } => CommitImageAsRequest {
+            project: project.to_owned(),
+            builder: builder.name().to_owned(),
+            checkout: checkout.to_owned(),
+            revision: revision.to_owned(),
+            ..for_all
+        },
+    };
+    let committed = store
+        .commit_as(request)
+        .await
+        .map_err(|status| CliError::call(&what, &map_transport_error(status)))?;
 
     let layers = BTreeSet::from_iter(manifest.all_layers()).len();
     out::note(&format!("{name}: stored; sent {sent} of {layers} layers"));
@@ -479,13 +466,8 @@ async fn upload(
     let what = format!("push image {name}");
 
     // Ask which blobs the cluster lacks, and upload only those.
-    let missing = match call(&what, store.prepare(ImageManifest::from(manifest))).await {
-        Err(error) if error.is_unimplemented() => {
-            let why = "the managers cannot store images\nhint: upgrade them to 0.3.0 or later";
-            return Err(CliError::Failed(format!("cannot {what}: {why}")));
-        }
-        answer => answer?.read::<Vec<_>>().map_err(|why| CliError::Failed(why.to_string()))?,
-    };
+    let answer = call(&what, store.prepare(ImageManifest::from(manifest))).await?;
+    let missing = answer.read::<Vec<_>>().map_err(|why| CliError::Failed(why.to_string()))?;
 
     archive.require_blobs(&missing).map_err(|why| unusable(name, why))?;
     for blob in &missing {

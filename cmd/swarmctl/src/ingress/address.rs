@@ -14,7 +14,6 @@ use wire::swarm::v1::{
 
 use super::status;
 use crate::client::{Client, call};
-use crate::compat;
 use crate::error::{CliError, Result};
 use crate::listing::{self, table};
 use crate::out::listing::ListArgs;
@@ -79,8 +78,7 @@ pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
 async fn remove(client: &Client, address: IpAddr) -> Result<()> {
     let request = RemoveAddressRequest { address: address.to_string() };
     let mut ingress = client.ingress();
-    let removed = call("remove the address", ingress.remove_address(request)).await;
-    removed.map(drop).map_err(compat::explain_refused_address)
+    call("remove the address", ingress.remove_address(request)).await.map(drop)
 }
 
 async fn find(client: &Client, address: IpAddr) -> Result<Option<AddressStatus>> {
@@ -99,9 +97,7 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
             url: args.url.unwrap_or_default(),
         }),
     };
-    call("add the address", client.ingress().add_address(request))
-        .await
-        .map_err(compat::explain_refused_address)?;
+    call("add the address", client.ingress().add_address(request)).await?;
 
     let status = wait(client, address).await?;
     let mut why = match status.problem.as_str() {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use types::level::DNS_ZONES;
 use wire::swarm::v1::{
     AdoptDnsNameRequest, DnsName, DnsZone, IngressStatus, RemoveDnsZoneRequest, SetDnsZoneRequest,
 };
@@ -69,22 +68,8 @@ pub(crate) struct AddArgs {
     challenge: Option<String>,
 }
 
-/// Refuses a setting that an older leader would ignore, or would not know.
-pub(super) async fn require_level(client: &Client, what: &str) -> Result<()> {
-    if deploy::feature_level(client).await? < DNS_ZONES {
-        Err(CliError::Failed(format!(
-            "{what} needs feature level {DNS_ZONES}\nhint: upgrade all managers first"
-        )))
-    } else {
-        Ok(())
-    }
-}
-
 /// Runs an `ingress dns` subcommand.
 pub(super) async fn run(client: &Client, command: Command) -> Result<()> {
-    if !matches!(command, Command::Ls(_)) {
-        require_level(client, "a DNS zone").await?;
-    }
     match command {
         Command::Add(args) => add(client, args).await,
         Command::Ls(list) => show(&status(client).await?, &list),

@@ -82,7 +82,7 @@ fn check_selections(choices: &Choices, lost: &[Planned]) -> Result<()> {
         if lost.iter().any(|planned| planned.ignores(id)) {
             return Err(CliError::Failed(format!(
                 "the leader would not restore backup {id}, so nothing was changed\nhint: \
-                 upgrade the managers, or restore that volume by itself"
+                 restore that volume by itself"
             )));
         }
     }
@@ -134,7 +134,7 @@ impl Planned {
         if self.request.found_backups.is_empty() { Ok(()) } else { self.ask_again(client).await }
     }
 
-    /// Whether the plan lacks a selected snapshot that was found. A leader of 0.6.0 ignores it.
+    /// Whether the plan lacks a selected snapshot that was found.
     fn ignores(&self, id: &str) -> bool {
         let is_selection = |backup: &VolumeBackup| backup.chosen && backup.snapshot.starts_with(id);
         let volumes = self.plan.groups.iter().flat_map(recovery::volumes);

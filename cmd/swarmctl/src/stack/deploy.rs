@@ -117,7 +117,7 @@ pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
     let mut taken = Built::default();
     let change = Box::pin(async {
         if let Some(source) = &args.images_from {
-            taken = Built::begin(client, &args.stack).await?;
+            taken = Built::new(&args.stack);
             images_from::stage(client, &stack, source, &mut taken).await?;
         }
 

@@ -97,10 +97,7 @@ impl Query {
 
         let mut pages = TaskPages::open(client, request).await?;
         while let Some(page) = pages.next().await? {
-            // A 0.1.0 manager sorts by ID, so nothing can be printed before its last page.
-            if page.order() == rows.order() {
-                spool.write(rows.whole_slots().await?)?;
-            }
+            spool.write(rows.whole_slots().await?)?;
             let tasks = page.tasks.into_iter();
             rows.extend(tasks.filter(|task| !up_to_date_ids.contains(&task.id)));
         }

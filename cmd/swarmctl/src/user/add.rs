@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use clap::Args;
 use types::access::Role;
-use types::level::TEAM_PREVIEWS;
 use wire::swarm::v1 as pb;
 
 use super::{IssueArgs, issue, lifetime, port};
 use crate::client::{Client, call};
-use crate::compat;
 use crate::error::{CliError, Result};
 use crate::out;
 
@@ -55,14 +53,13 @@ pub(super) async fn run(client: &Client, args: AddArgs) -> Result<()> {
         if role != Role::Deployer {
             return Err(CliError::flag("role", role.name(), "--previews-only is for a deployer"));
         }
-        super::require_level(client, &attempt, "--previews-only", TEAM_PREVIEWS).await?;
         preview_stacks = std::mem::take(&mut stacks);
     }
 
     let request = pb::AddUserRequest {
         name: args.name.clone(),
         role: role.to_string(),
-        stacks: stacks.clone(),
+        stacks,
         preview_stacks,
         adopt: !args.no_adopt,
         hosts: args.hosts.clone(),
@@ -70,15 +67,10 @@ pub(super) async fn run(client: &Client, args: AddArgs) -> Result<()> {
     };
     let user = call(&attempt, client.users().add(request)).await?;
 
-    let grants = if user.grants.is_empty() {
-        compat::grant_separately(client, &stacks, &args.hosts, &args.ports).await?
-    } else {
-        user.grants
-    };
-    for stack in &grants {
+    for stack in &user.grants {
         out::note(&describe(stack));
     }
-    for warning in grants.iter().flat_map(|stack| &stack.warnings) {
+    for warning in user.grants.iter().flat_map(|stack| &stack.warnings) {
         out::note_with_hints(&format!("warning: {warning}"));
     }
 

@@ -4,14 +4,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use monitoring::observed;
-use types::level;
 use types::user_port::{self, UserPort};
 use wire::api;
 use wire::swarm::v1::{Member, StatusRequest, StatusResponse};
 
 use crate::client::{Client, call, retry_on_conflict};
 use crate::cluster::current_cluster;
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::out;
 use crate::wait::Wait;
 
@@ -23,25 +22,13 @@ async fn status(client: &Client) -> Result<StatusResponse> {
     call("ask for the status", cluster.status(StatusRequest {})).await
 }
 
-/// Rejects the setting below its feature level. An earlier leader would store it and do nothing.
-pub(crate) async fn require_level(client: &Client) -> Result<()> {
-    match status(client).await?.feature_level {
-        level::USER_PORT.. => Ok(()),
-        have => Err(CliError::Failed(format!(
-            "--user-port needs feature level {}, not {have}\n\
-             hint: upgrade all managers, or start a manager with --api tcp://0.0.0.0:2376",
-            level::USER_PORT
-        ))),
-    }
-}
-
 /// Opens the default port, unless a manager serves users or an admin has turned the setting off.
 /// Failures are warnings, because the caller has already printed a token.
 pub(super) async fn ensure_open(client: &Client) {
     let port = UserPort::everywhere(user_port::DEFAULT);
     let open = async || {
         let status = status(client).await?;
-        if status.feature_level < level::USER_PORT || !urls(&status).is_empty() {
+        if !urls(&status).is_empty() {
             return Ok(false);
         }
 
@@ -117,9 +104,6 @@ fn connection_notes(status: &StatusResponse) -> Vec<String> {
             "to connect, set SWARMCTL_TOKEN to a token, and SWARMCTL_HOST to {}",
             urls.join(" or ")
         ));
-    } else if status.feature_level < level::USER_PORT {
-        // Managers of 0.3.0 do not report their ports.
-        lines.push("a token works on a manager that runs with --api tcp://0.0.0.0:2376".into());
     } else if lines.is_empty() {
         lines.push(
             "warning: no manager has a port for users, so tokens cannot be used yet\n\

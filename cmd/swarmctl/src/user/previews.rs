@@ -1,11 +1,9 @@
 //! The flags of `stack grant` that concern previews.
 
 use clap::Args;
-use types::level::TEAM_PREVIEWS;
 use wire::swarm::v1 as pb;
 
 use crate::client::{Client, call};
-use crate::compose::previews::explain;
 use crate::error::Result;
 use crate::out;
 
@@ -76,13 +74,7 @@ pub(super) async fn grant(client: &Client, stack: &str, args: PreviewArgs) -> Re
     let only_reads = request == unchanged;
 
     let attempt = format!("change the grants of stack {stack}");
-    if request.allows_outbound.is_some() || !request.variables.is_empty() {
-        super::require_level(client, &attempt, "this grant", TEAM_PREVIEWS).await?;
-    }
-    let granted = match call(&attempt, client.copies().grant_previews(request)).await {
-        Err(error) if only_reads && error.is_unimplemented() => return Ok(Granted::default()),
-        result => result.map_err(explain)?,
-    };
+    let granted = call(&attempt, client.copies().grant_previews(request)).await?;
     for warning in &granted.warnings {
         out::note(&format!("warning: {warning}"));
     }

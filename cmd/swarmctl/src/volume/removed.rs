@@ -7,7 +7,7 @@ use wire::swarm::v1::{ListRemovedVolumesRequest, RemovedVolume, UndeleteVolumesR
 
 use super::operation;
 use crate::client::{Client, call};
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::listing::{collect, time};
 use crate::out::inspect::combine_errors;
 use crate::out::listing::{ListArgs, Listing, Row};
@@ -28,17 +28,14 @@ pub(crate) struct UndeleteArgs {
     volumes: Vec<String>,
 }
 
-/// Returns the removed volumes that can come back, newest first. An older leader keeps none.
+/// Returns the removed volumes that can come back, newest first.
 ///
 /// # Errors
 /// If the cluster does not answer.
 pub(crate) async fn list(client: &Client) -> Result<Vec<RemovedVolume>> {
     let mut volumes = client.volumes();
     let all = collect(volumes.list_removed(ListRemovedVolumesRequest {}));
-    match call("list removed volumes", all).await {
-        Err(error) if error.is_unimplemented() => Ok(Vec::new()),
-        listed => listed,
-    }
+    call("list removed volumes", all).await
 }
 
 pub(super) async fn ls(client: &Client, args: &ListArgs) -> Result<()> {
@@ -90,13 +87,7 @@ fn row(volume: &RemovedVolume, args: &ListArgs) -> Row {
 pub(super) async fn undelete(client: &Client, args: UndeleteArgs) -> Result<()> {
     let attempt = format!("undelete volume {}", args.volumes.join(", "));
     let request = UndeleteVolumesRequest { names: args.volumes.clone(), ids: args.ids };
-    let started = match call(&attempt, client.volumes().undelete(request)).await {
-        Err(error) if error.is_unimplemented() => {
-            let why = "managers keep removed volumes from swarmd 0.7.0 on\nhint: restore a backup";
-            return Err(CliError::Failed(format!("cannot {attempt}: {why}")));
-        }
-        answer => answer?,
-    };
+    let started = call(&attempt, client.volumes().undelete(request)).await?;
 
     let mut errors = Vec::new();
     for (name, id) in args.volumes.iter().zip(&started.operation_ids) {

@@ -18,8 +18,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 const TURN_ON: &str = "hint: turn pinning on with `swarmctl cluster update --volumes pin`";
 
-/// Lists the volumes. Returns an empty list if the request times out or fails, as it does on an
-/// older leader.
+/// Lists the volumes. Returns an empty list if the request times out or fails.
 pub(super) async fn list(client: &Client, problems_only: bool) -> Vec<LocalVolume> {
     let request = ListLocalVolumesRequest { problems_only, ..<_>::default() };
     let listed = tokio::time::timeout(LIST_TIMEOUT, super::list(client, request)).await;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use rpc::Refusal;
 use tonic::Status;
 use wire::api::service_spec::Mode;
 use wire::api::task_spec::Runtime;
@@ -13,7 +14,9 @@ use wire::swarm::v1::{
     StreamTasksRequest, StreamTasksResponse, TaskOrder, WatchServiceRequest,
 };
 
-use crate::fake_manager::{CommandOutput, Script, ended, open, run, run_at, run_unread};
+use crate::fake_manager::{
+    CommandOutput, RESOLVE, STATUS, Script, ended, open, run, run_at, run_unread, whole,
+};
 
 const CREATE: &str = "/docker.swarmkit.v1.Control/CreateService";
 const UPDATE: &str = "/docker.swarmkit.v1.Control/UpdateService";
@@ -21,11 +24,11 @@ const GET: &str = "/docker.swarmkit.v1.Control/GetService";
 pub(crate) const LIST: &str = "/docker.swarmkit.v1.Control/ListServices";
 const LIST_TASKS: &str = "/docker.swarmkit.v1.Control/ListTasks";
 pub(crate) const WATCH: &str = "/swarm.v1.Cluster/WatchService";
-const STATUS: &str = "/swarm.v1.Cluster/Status";
+pub(crate) const SERVICES: &str = "/swarm.v1.Cluster/StreamServices";
+const WATCH_REMOVAL: &str = "/swarm.v1.Cluster/WatchRemoval";
 const TASKS: &str = "/swarm.v1.Cluster/StreamTasks";
 pub(crate) const NODES: &str = "/docker.swarmkit.v1.Control/ListNodes";
 const REMOVE: &str = "/docker.swarmkit.v1.Control/RemoveService";
-pub(crate) const RESOLVE: &str = "/swarm.v1.Images/Resolve";
 pub(crate) const LOGS: &str = "/docker.swarmkit.v1.Logs/SubscribeLogs";
 const ID: &str = "0123456789abcdefghijklmno";
 
@@ -60,10 +63,14 @@ pub(crate) fn creates() -> Script {
 pub(crate) fn with_web(script: Script) -> Script {
     let script =
         script.unary(GET, |_: GetServiceRequest| Ok(GetServiceResponse { service: Some(web()) }));
-    script.unary(LIST, |request: ListServicesRequest| {
-        let named = request.filters.unwrap_or_default().names == ["web"];
-        Ok(ListServicesResponse { services: named.then(web).into_iter().collect() })
-    })
+    let find = |request: ListServicesRequest| {
+        (request.filters.unwrap_or_default().names == ["web"]).then(web)
+    };
+    script
+        .unary(LIST, move |request| {
+            Ok(ListServicesResponse { services: Vec::from_iter(find(request)) })
+        })
+        .stream(SERVICES, move |request, _| whole(Vec::from_iter(find(request))))
 }
 
 pub(crate) fn progress(phase: Phase, running: u64) -> ServiceProgress {
@@ -165,7 +172,7 @@ async fn retries_an_update_after_a_version_conflict() {
     let calls = Arc::new(AtomicUsize::new(0));
     let script = with_web(Script::default()).unary(UPDATE, move |request: UpdateServiceRequest| {
         if calls.fetch_add(1, Ordering::Relaxed).is_multiple_of(2) {
-            return Err(Status::failed_precondition("it changed; read it again and repeat"));
+            return Err(Refusal::Outdated.mark(Status::failed_precondition("it changed")));
         }
         Ok(UpdateServiceResponse { service: Some(service(request.spec)) })
     });
@@ -316,7 +323,8 @@ async fn logs_are_joined_to_lines_and_missing_ones_are_a_warning() {
             ];
             let text = "warning: incomplete log stream. some logs could not be retrieved for the \
                     following reasons: node b is not available";
-            ended(vec![SubscribeLogsMessage { messages }], Status::unavailable(text))
+            let warning = Refusal::IncompleteLogs.mark(Status::unavailable(text));
+            ended(vec![SubscribeLogsMessage { messages }], warning)
         });
     let outcome = run(script, &["service", "logs", "--raw", "--tail", "2", "web"]).await;
     assert_eq!((outcome.code, outcome.stdout.as_str()), (0, "hello\n"), "{outcome:?}");
@@ -469,7 +477,7 @@ pub(crate) fn with_tasks(script: Script, tasks: Vec<Task>) -> Script {
 }
 
 /// Responds with pages of tasks in these slots, oldest first. With `breaks`, the stream then fails.
-fn with_pages(pages: &'static [&[u64]], order: TaskOrder, breaks: bool) -> Script {
+fn with_pages(pages: &'static [&[u64]], breaks: bool) -> Script {
     with_web(Script::default()).stream(TASKS, move |_: StreamTasksRequest, _| {
         let mut seconds = 0;
         let mut next = |slot: &u64| {
@@ -481,7 +489,7 @@ fn with_pages(pages: &'static [&[u64]], order: TaskOrder, breaks: bool) -> Scrip
         };
         let page = |slots: &&[u64]| StreamTasksResponse {
             tasks: slots.iter().map(&mut next).collect(),
-            order: order.into(),
+            order: TaskOrder::ServiceId.into(),
             version: None,
         };
         let pages: Vec<_> = pages.iter().map(page).collect();
@@ -494,23 +502,21 @@ fn with_pages(pages: &'static [&[u64]], order: TaskOrder, breaks: bool) -> Scrip
 }
 
 #[tokio::test]
-async fn streams_tasks_only_if_the_manager_sorts_them() {
+async fn prints_each_slot_as_soon_as_it_is_whole() {
     let line = ["service", "ps", "-q", "web"];
-    let in_order = |breaks| with_pages(&[&[1, 2], &[2, 3], &[4]], TaskOrder::ServiceId, breaks);
+    let in_order = |breaks| with_pages(&[&[1, 2], &[2, 3], &[4]], breaks);
     let whole = run(in_order(false), &line).await;
     assert_eq!(whole.stdout, "1-1\n2-3\n2-2\n3-4\n4-5\n", "{whole:?}");
     let broken = run(in_order(true), &line).await;
     assert_eq!(broken.stdout, "1-1\n2-3\n2-2\n", "{broken:?}");
     assert_ne!(broken.code, 0);
-    let by_id = run(with_pages(&[&[3, 2], &[1]], TaskOrder::Id, false), &line).await;
-    assert_eq!(by_id.stdout, "1-3\n2-2\n3-1\n", "{by_id:?}");
 }
 
 #[tokio::test]
 async fn looks_up_a_removed_node_only_once() {
     let asked = Arc::new(AtomicUsize::new(0));
     let count = asked.clone();
-    let script = with_pages(&[&[1, 2], &[3], &[4]], TaskOrder::ServiceName, false);
+    let script = with_pages(&[&[1, 2], &[3], &[4]], false);
     let script = script.unary(NODES, move |_: ListNodesRequest| {
         count.fetch_add(1, Ordering::Relaxed);
         Ok(ListNodesResponse::default())
@@ -549,29 +555,6 @@ async fn requests_only_the_tasks_of_the_named_slot() {
 }
 
 #[tokio::test]
-async fn removing_does_not_wait_for_nodes_that_are_down() {
-    let script = with_tasks(with_web(Script::default()), vec![task("first", 1)]);
-    let script = script.unary(REMOVE, |_: RemoveServiceRequest| Ok(RemoveServiceResponse {}));
-    let script = script.unary(NODES, |_: ListNodesRequest| {
-        let mut status = NodeStatus::default();
-        status.set_state(node_status::State::Down);
-        let description = NodeDescription { hostname: "w1".into(), ..NodeDescription::default() };
-        Ok(ListNodesResponse {
-            nodes: vec![Node {
-                id: "w1id".into(),
-                status: Some(status),
-                description: Some(description),
-                ..Node::default()
-            }],
-        })
-    });
-    let outcome = run(script, &["service", "rm", "web"]).await;
-    assert_eq!(outcome.code, 0, "{outcome:?}");
-    let message = "stopping: 1 task may still run on w1, which is down or disconnected\n";
-    assert_eq!(outcome.stderr, message);
-}
-
-#[tokio::test]
 async fn rm_follows_progress_across_a_leader_change() {
     use wire::swarm::v1::{RemovalProgress, WatchRemovalRequest};
     let left = |tasks_running, tasks_unknown| RemovalProgress {
@@ -589,7 +572,7 @@ async fn rm_follows_progress_across_a_leader_change() {
             _ => open(vec![left(3, 0), left(3, 0), left(1, 2), left(0, 2)]),
         }
     };
-    let script = script.stream("/swarm.v1.Cluster/WatchRemoval", updates);
+    let script = script.stream(WATCH_REMOVAL, updates);
     let outcome = run(script, &["service", "rm", "web"]).await;
     assert_eq!(outcome.code, 0, "{outcome:?}");
     let message: Vec<_> = outcome.stderr.lines().collect();
@@ -603,69 +586,35 @@ async fn rm_follows_progress_across_a_leader_change() {
 }
 
 #[tokio::test]
-async fn drain_follows_progress_or_polls_an_older_leader() {
+async fn drain_follows_progress() {
     use wire::swarm::v1::{RemovalProgress, WaitingReplacement, WatchRemovalRequest};
     let kept = "node w1id: 2 tasks still run, its replacement web.3 waits: no room\n\
                 node w1id: all tasks have stopped\n";
-    for (counts_nodes, message) in [(true, kept), (false, "")] {
-        let nodes = |_: ListNodesRequest| {
-            let node = Node { id: "w1id".into(), ..<_>::default() };
-            Ok(ListNodesResponse { nodes: vec![node] })
+    let nodes = |_: ListNodesRequest| {
+        let node = Node { id: "w1id".into(), ..<_>::default() };
+        Ok(ListNodesResponse { nodes: vec![node] })
+    };
+    let updates = move |request: WatchRemovalRequest, _| {
+        assert_eq!(request.node_ids, ["w1id"]);
+        let left = |tasks_running| RemovalProgress {
+            tasks_running,
+            replacement: Some(WaitingReplacement {
+                service_name: "web".into(),
+                slot: 3,
+                reason: "no room".into(),
+            }),
+            ..<_>::default()
         };
-        let updates = move |request: WatchRemovalRequest, _| {
-            assert_eq!(request.node_ids, ["w1id"]);
-            let left = |tasks_running| RemovalProgress {
-                tasks_running,
-                counts_nodes,
-                replacement: Some(WaitingReplacement {
-                    service_name: "web".into(),
-                    slot: 3,
-                    reason: "no room".into(),
-                }),
-                ..<_>::default()
-            };
-            open(vec![left(2), left(0)])
-        };
-        let script = with_tasks(Script::default(), Vec::new())
-            .unary(NODES, nodes)
-            .unary("/docker.swarmkit.v1.Control/UpdateNode", |_: UpdateNodeRequest| {
-                Ok(UpdateNodeResponse::default())
-            })
-            .stream("/swarm.v1.Cluster/WatchRemoval", updates);
-        let outcome = run(script, &["node", "drain", "w1id"]).await;
-        assert_eq!((outcome.code, outcome.stderr.as_str()), (0, message));
-    }
-}
-
-#[tokio::test]
-async fn wait_reports_a_missing_leader_and_continues() {
-    let script = with_web(Script::default())
-        .unary(REMOVE, |_: RemoveServiceRequest| Ok(RemoveServiceResponse {}));
-    let script = script.stream(TASKS, |_: StreamTasksRequest, call| match call {
-        0 => ended(Vec::new(), Status::unavailable("no manager leads the cluster")),
-        _ => Box::pin(futures_util::stream::iter([Ok(StreamTasksResponse::default())])),
-    });
-    let outcome = run(script, &["service", "rm", "web"]).await;
-    assert_eq!(outcome.code, 0, "{outcome:?}");
-    assert!(outcome.stderr.contains("no manager leads"), "{outcome:?}");
-}
-
-#[tokio::test]
-async fn rm_handles_many_tasks_without_quadratic_cost() {
-    let script = with_web(Script::default())
-        .unary(REMOVE, |_: RemoveServiceRequest| Ok(RemoveServiceResponse {}))
-        .unary(NODES, |_: ListNodesRequest| Ok(ListNodesResponse::default()))
-        .stream(TASKS, |_: StreamTasksRequest, call| {
-            let slots = (0..40_000).filter(|_| call < 2);
-            let tasks = slots.map(|slot| task(&slot.to_string(), slot)).collect();
-            let page = StreamTasksResponse { tasks, ..<_>::default() };
-            Box::pin(futures_util::stream::iter([Ok(page)]))
-        });
-    let outcome = run(script, &["service", "rm", "web"]).await;
-    assert_eq!(
-        (outcome.code, outcome.stderr.as_str()),
-        (0, "stopping: 40000 tasks still run\nstopping: all tasks have stopped\n")
-    );
+        open(vec![left(2), left(0)])
+    };
+    let script = with_tasks(Script::default(), Vec::new())
+        .unary(NODES, nodes)
+        .unary("/docker.swarmkit.v1.Control/UpdateNode", |_: UpdateNodeRequest| {
+            Ok(UpdateNodeResponse::default())
+        })
+        .stream(WATCH_REMOVAL, updates);
+    let outcome = run(script, &["node", "drain", "w1id"]).await;
+    assert_eq!((outcome.code, outcome.stderr.as_str()), (0, kept));
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::path::PathBuf;
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
@@ -14,6 +14,14 @@ use tonic::body::Body;
 use tonic::codegen::BoxFuture;
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
+use wire::swarm::v1::{
+    FindImageRequest, FindImageResponse, ResolveImageRequest, ResolveImageResponse, StatusRequest,
+    StatusResponse,
+};
+
+pub(crate) const STATUS: &str = "/swarm.v1.Cluster/Status";
+pub(crate) const RESOLVE: &str = "/swarm.v1.Images/Resolve";
+const FIND_IMAGE: &str = "/swarm.v1.ImageStore/Find";
 
 type Handler =
     Arc<dyn Fn(http::Request<Body>) -> BoxFuture<http::Response<Body>, Infallible> + Send + Sync>;
@@ -25,10 +33,36 @@ pub(crate) type Sent<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 const DEADLINE: std::time::Duration = std::time::Duration::from_secs(80);
 
 /// Methods by path.
-#[derive(Default, Clone)]
-pub(crate) struct Script(BTreeMap<&'static str, Handler>);
+#[derive(Clone)]
+pub(crate) struct Script {
+    handlers: BTreeMap<&'static str, Handler>,
+    calls: Arc<Mutex<Vec<Call>>>,
+}
+
+/// A call that the manager has received.
+#[derive(Debug, Clone)]
+pub(crate) struct Call {
+    pub path: String,
+    pub client_version: Option<http::HeaderValue>,
+}
+
+impl Default for Script {
+    /// Returns a cluster at the newest level, which stores no image and resolves no tag.
+    fn default() -> Self {
+        let status = StatusResponse { feature_level: types::level::NEWEST, ..Default::default() };
+        Self { handlers: BTreeMap::new(), calls: Arc::default() }
+            .unary(STATUS, move |_: StatusRequest| Ok(status.clone()))
+            .unary(FIND_IMAGE, |_: FindImageRequest| Ok(FindImageResponse::default()))
+            .unary(RESOLVE, |_: ResolveImageRequest| Ok(ResolveImageResponse::default()))
+    }
+}
 
 impl Script {
+    /// Returns the calls that this script and its clones have received.
+    pub(crate) fn calls(&self) -> Vec<Call> {
+        self.calls.lock().unwrap().clone()
+    }
+
     /// Answers a unary method.
     pub(crate) fn unary<Q, A>(
         mut self,
@@ -50,7 +84,7 @@ impl Script {
                 Ok(grpc.unary(service, request).await)
             })
         });
-        self.0.insert(path, handler);
+        self.handlers.insert(path, handler);
         self
     }
 
@@ -78,7 +112,7 @@ impl Script {
                 Ok(grpc.server_streaming(service, request).await)
             })
         });
-        self.0.insert(path, handler);
+        self.handlers.insert(path, handler);
         self
     }
 }
@@ -86,6 +120,11 @@ impl Script {
 /// Returns a stream that sends these messages and stays open.
 pub(crate) fn open<T: Send + 'static>(messages: Vec<T>) -> Sent<T> {
     Box::pin(stream::iter(messages.into_iter().map(Ok)).chain(stream::pending()))
+}
+
+/// Returns a stream that sends these messages and ends.
+pub(crate) fn whole<T: Send + 'static>(messages: Vec<T>) -> Sent<T> {
+    Box::pin(stream::iter(messages.into_iter().map(Ok)))
 }
 
 /// Returns a stream that sends these messages and then fails with `status`.
@@ -104,11 +143,16 @@ pub(crate) struct CommandOutput {
 
 /// Runs the program against a manager with this script.
 pub(crate) async fn run(script: Script, line: &[&str]) -> CommandOutput {
+    run_with_input(script, line, b"").await
+}
+
+/// Like [`run`], with these bytes on standard input.
+pub(crate) async fn run_with_input(script: Script, line: &[&str], input: &[u8]) -> CommandOutput {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("control.sock");
     let listener = UnixListener::bind(&socket).unwrap();
     let server = tokio::spawn(serve(listener, script));
-    let outcome = run_at(&socket, line).await;
+    let outcome = execute(&socket, line, input).await;
     server.abort();
     outcome
 }
@@ -142,11 +186,18 @@ pub(crate) async fn run_unread(script: Script, line: &[&str]) -> CommandOutput {
 }
 
 /// Runs the program with a socket that may not be there.
-pub(crate) async fn run_at(socket: &PathBuf, line: &[&str]) -> CommandOutput {
+pub(crate) async fn run_at(socket: &Path, line: &[&str]) -> CommandOutput {
+    execute(socket, line, b"").await
+}
+
+async fn execute(socket: &Path, line: &[&str], input: &[u8]) -> CommandOutput {
+    let stdin = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&stdin, input).unwrap();
+
     let output = Command::new(env!("CARGO_BIN_EXE_swarmctl"))
         .args(line)
         .env("SWARM_SOCKET", socket)
-        .stdin(std::process::Stdio::null())
+        .stdin(stdin.reopen().unwrap())
         .kill_on_drop(true)
         .output();
     let output = tokio::time::timeout(DEADLINE, output).await.expect("the command ends").unwrap();
@@ -164,7 +215,11 @@ async fn serve(listener: UnixListener, script: Script) {
         let service =
             hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
                 let request = request.map(Body::new);
-                let handler = script.0.get(request.uri().path()).cloned();
+                script.calls.lock().unwrap().push(Call {
+                    path: request.uri().path().to_owned(),
+                    client_version: request.headers().get("swarm-client-version").cloned(),
+                });
+                let handler = script.handlers.get(request.uri().path()).cloned();
                 async move {
                     match handler {
                         Some(handler) => handler(request).await,

@@ -5,5 +5,7 @@ mod completions;
 #[cfg(test)]
 mod fake_manager;
 mod manual;
+mod old_clusters;
+mod saved_text;
 mod stacks;
 mod untrusted_text;

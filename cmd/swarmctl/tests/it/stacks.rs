@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use wire::api::*;
 use wire::swarm::v1::{ResolveImageRequest, ResolveImageResponse};
 
-use crate::commands::{LIST, NODES, RESOLVE};
-use crate::fake_manager::{Script, run, run_at};
+use crate::commands::{LIST, NODES, SERVICES};
+use crate::fake_manager::{RESOLVE, Script, run, run_at, whole};
 
 const FILE: &str = "
 services:
@@ -71,6 +71,7 @@ fn empty_cluster() -> Script {
     const NETWORKS: &str = "/docker.swarmkit.v1.Control/ListNetworks";
     Script::default()
         .unary(LIST, |_: ListServicesRequest| Ok(ListServicesResponse::default()))
+        .stream(SERVICES, |_: ListServicesRequest, _| whole(Vec::<Service>::new()))
         .unary(NODES, |_: ListNodesRequest| Ok(ListNodesResponse::default()))
         .unary(NETWORKS, |_: ListNetworksRequest| Ok(ListNetworksResponse::default()))
 }
@@ -88,20 +89,6 @@ async fn services_that_share_an_image_cost_one_lookup() {
     let line = ["stack", "deploy", "-c", file.path().to_str().unwrap(), "s"];
     let outcome = run(script, &line).await;
     assert_eq!(lookups.load(Ordering::Relaxed), 2, "{outcome:?}");
-}
-
-#[tokio::test]
-async fn validates_locally_for_older_managers() {
-    let script = empty_cluster();
-    let file = tempfile::NamedTempFile::new().unwrap();
-    for (port, text) in
-        [("80", "nothing was changed: service s_b"), ("81", "cannot create network")]
-    {
-        std::fs::write(&file, FILE.replace("81", port)).unwrap();
-        let line = ["stack", "deploy", "-c", file.path().to_str().unwrap(), "s"];
-        let outcome = run(script.clone(), &line).await;
-        assert!(outcome.stderr.contains(text), "{outcome:?}");
-    }
 }
 
 #[test]

@@ -33,12 +33,12 @@ impl BuildInputs {
 
         let named = values("--file=").next_back().map(PathBuf::from);
         let dockerfile = real(named.unwrap_or_else(|| context.join("Dockerfile")));
-        let text = build.input.clone().or_else(|| fs::read_to_string(&dockerfile).ok());
+        let text = build.input.clone().or_else(|| read(&dockerfile));
 
         // A list beside the Dockerfile replaces that of the context.
         let own_list = PathBuf::from(format!("{}.dockerignore", dockerfile.display()));
         let list = if own_list.is_file() { own_list } else { context.join(".dockerignore") };
-        let ignored = fs::read_to_string(&list).unwrap_or_default();
+        let ignored = read(&list).unwrap_or_default();
 
         let mut others = vec![dockerfile, list];
         let contexts = values("--build-context=").filter_map(|pair| pair.split_once('='));
@@ -78,6 +78,11 @@ impl BuildInputs {
         let last_rule = self.ignore_rules.iter().rfind(|rule| rule.pattern.covers(&relative));
         relative != ".dockerignore" && last_rule.is_some_and(|rule| !rule.is_exception)
     }
+}
+
+/// Reads a file of a build. Docker allows any encoding in its comments.
+fn read(path: &Path) -> Option<String> {
+    Some(text::decode_lossy(&fs::read(path).ok()?).into_owned())
 }
 
 /// Returns the sources of all `COPY` and `ADD` instructions, unless the build may read more.
@@ -245,6 +250,12 @@ mod tests {
         ] {
             assert_eq!(inputs(&format!("FROM a\n{line}"), "", "b/c"), "b/c", "{line}");
         }
+    }
+
+    #[test]
+    fn a_byte_order_mark_does_not_hide_the_first_line() {
+        assert_eq!(inputs("\u{feff}COPY a /\nCOPY b /", "", "a b c"), "a b");
+        assert_eq!(inputs("FROM a\nCOPY . /", "\u{feff}a\r\nb", "a b c"), "c");
     }
 
     #[test]

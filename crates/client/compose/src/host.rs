@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use docker_cli::parse::text::{decode, read_bounded};
+use docker_cli::parse::input::read_bounded;
 
 use crate::placeholder;
 use crate::preview_files::ForPreview;
@@ -208,7 +208,7 @@ impl Host {
     }
 
     pub(crate) fn text(&self, path: &Path) -> io::Result<String> {
-        decode(&self.bytes(path)?).map_err(io::Error::other)
+        Ok(text::decode(&self.bytes(path)?)?)
     }
 
     /// A path as messages show it: relative to the working directory if it is inside it.

@@ -10,7 +10,6 @@
 //! a string such as `services.web.ports[0]`.
 
 mod build_inputs;
-mod compat;
 mod emptied;
 mod error;
 mod field;

@@ -6,8 +6,6 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use docker_cli::parse::text::decode;
-
 use crate::host::Host;
 
 /// It replaces the hints that would give the key of production's files to a branch.
@@ -66,7 +64,7 @@ impl Host {
         let Some(preview) = &self.for_preview else { return self.text(path) };
 
         match self.plain_content(path, self.raw_bytes(path)?) {
-            Ok(content) => decode(&content).map_err(io::Error::other),
+            Ok(content) => text::decode(&content).map_err(io::Error::from),
             Err(error) if lacks_key(&error) => {
                 let mut skipped = preview.skipped.lock().unwrap_or_else(PoisonError::into_inner);
                 skipped.insert(self.shown(&crate::host::clean(path)));

@@ -7,7 +7,6 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output, Stdio};
 
-use docker_cli::parse::text::decode;
 use serde_json::Value;
 use types::variables::has_ciphertext;
 
@@ -59,7 +58,7 @@ pub(crate) struct Encrypted {
 impl Encrypted {
     /// Returns the file if it has the metadata of SOPS.
     pub(crate) fn recognize(path: &Path, content: &[u8]) -> Option<Self> {
-        let text = decode(content).ok().filter(|text| has_ciphertext(text))?;
+        let text = text::decode(content).ok().filter(|text| has_ciphertext(text))?;
         let clean = text.replace("\r\n", "\n");
         let format = json_format(path, &clean).or_else(|| line_format(&clean))?;
 
@@ -154,7 +153,7 @@ fn find_program(environment: &Variables) -> Option<PathBuf> {
     {
         dirs.extend([dir.to_owned(), dir.join("../lib/swarmd")]);
     }
-    dirs.into_iter().map(|dir| dir.join("sops")).find(|program| program.is_file())
+    which::which_in("sops", std::env::join_paths(dirs).ok(), "/").ok()
 }
 
 fn failure(status: ExitStatus) -> io::Error {

@@ -11,7 +11,6 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use docker_cli::parse::text::decode;
 use tar::{EntryType, Header};
 use wire::swarm::v1 as pb;
 
@@ -126,7 +125,7 @@ impl SourceBuild {
     fn add_dockerfile(&mut self, build: &Build, host: &Host, path: &Path) -> Result<(), String> {
         let text = match &build.input {
             Some(inline) => inline.clone(),
-            None => decode(&host.raw_bytes(path).map_err(|why| unreadable(host, path, why))?)
+            None => text::decode(&host.raw_bytes(path).map_err(|why| unreadable(host, path, why))?)
                 .map_err(|why| unreadable(host, path, why))?,
         };
         if text.len() > DOCKERFILE_BYTES_MAX {

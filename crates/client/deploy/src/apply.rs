@@ -12,7 +12,6 @@ use manager_client::{out, resolve, service};
 use types::options::DependencyCondition;
 use wire::api;
 
-use crate::compat;
 use crate::earlier_backups;
 use crate::order::{self, Node};
 use crate::plan::{Action, Plan, exact_match, is_scheduled};
@@ -36,7 +35,6 @@ impl Plan {
         let not_yet_owned = earlier_backups::warn(client, new_data).await;
 
         self.create_resources(client).await?;
-        self.rename_for_old_leader(client, wait).await?;
         let release = self.release(client, wait).await?;
         if release.is_none() && self.rendered.is_none() {
             self.built.accept(client).await?;
@@ -48,8 +46,8 @@ impl Plan {
         Ok(release)
     }
 
-    /// Sends the services one by one. This serves clusters without releases, and deploys that only
-    /// run jobs again.
+    /// Sends the services one by one. This serves the deploys that cannot be a release, and those
+    /// that only run jobs again.
     async fn apply_in_waves(&self, client: &Client, wait: &WaitArgs) -> Result<()> {
         let orphans: Vec<_> = self.removed_orphans().cloned().collect();
         // Do not wait for the tasks of pruned services.
@@ -134,7 +132,7 @@ impl Plan {
         }
         for compose::Network { name, spec, .. } in &self.stack.networks {
             if !self.networks.contains_key(name) {
-                let id = compat::create_network(client, spec.clone()).await?;
+                let id = manager_client::network::create(client, spec.clone()).await?;
                 self.networks.insert(name.clone(), api::Network { id, ..<_>::default() });
                 out::print(&format!("created network {name}"))?;
             }

@@ -7,42 +7,29 @@ use manager_client::error::{CliError, Result};
 use manager_client::out;
 use manager_client::pin::{self, Pinned, Stored, Wanted};
 use types::image::{is_stored, qualified};
-use types::level::PROJECT_BUILDS;
 use wire::api::Service;
 use wire::swarm::v1::{ImageOrigin, SettleBuildsRequest};
 
 use crate::plan::{Plan, container};
-use crate::{feature_level, remove};
+use crate::remove;
 
-/// The images that a command has stored for a project.
+/// The images that a command has stored for a project. Their tags move only when they are accepted.
 #[derive(Debug, Clone, Default)]
 pub struct Built {
     project: String,
-    /// Whether the tags move only when the images are accepted. Below feature level 6, they move
-    /// with the push, and all projects share them.
-    is_staged: bool,
     /// By qualified name.
     references: BTreeMap<String, String>,
 }
 
 impl Built {
     /// Returns an empty set for a project.
-    ///
-    /// # Errors
-    /// If the request fails.
-    pub async fn begin(client: &Client, project: &str) -> Result<Self> {
-        let is_staged = feature_level(client).await? >= PROJECT_BUILDS;
-        Ok(Self { project: project.to_owned(), is_staged, references: BTreeMap::new() })
+    pub fn new(project: &str) -> Self {
+        Self { project: project.to_owned(), references: BTreeMap::new() }
     }
 
     /// Returns the name of the project.
     pub fn project(&self) -> &str {
         &self.project
-    }
-
-    /// Returns whether the cluster keeps the builds of projects apart.
-    pub fn is_staged(&self) -> bool {
-        self.is_staged
     }
 
     /// Adds an image that the cluster has stored.
@@ -58,7 +45,7 @@ impl Built {
 
     /// Returns the references of the images that wait to be accepted.
     pub(crate) fn staged(&self) -> Vec<String> {
-        if self.is_staged { self.references.values().cloned().collect() } else { Vec::new() }
+        self.references.values().cloned().collect()
     }
 
     /// Points the project's tags to the images. A release does that by itself.
@@ -128,18 +115,13 @@ impl Suspicion {
 
 /// A project that runs a stored image.
 #[derive(Debug)]
-pub struct Use {
-    /// The name of the project.
-    pub project: String,
-    /// The reference of the image.
-    pub reference: String,
+struct Use {
+    project: String,
+    reference: String,
 }
 
 /// Returns the uses of all stored images with a name.
-///
-/// # Errors
-/// If the request fails.
-pub async fn uses_of_name(client: &Client, name: &str) -> Result<Vec<Use>> {
+async fn uses_of_name(client: &Client, name: &str) -> Result<Vec<Use>> {
     let wanted = qualified(name);
     let use_by = |service: &Service| {
         let spec = service.spec.as_ref()?;

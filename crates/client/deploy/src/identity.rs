@@ -81,9 +81,7 @@ impl Plan {
         // Only a virtual IP moves clients between tasks that run side by side.
         let starts_first =
             spec.update.is_some_and(|policy| policy.order == UpdateOrder::StartFirst);
-        // An earlier leader publishes no port of a service without one.
-        let has_earlier_leader = self.level < types::level::ADMISSION;
-        if replicas > 1 || starts_first || spec.options.autoscale.is_some() || has_earlier_leader {
+        if replicas > 1 || starts_first || spec.options.autoscale.is_some() {
             vec![Setting::Hostname]
         } else {
             vec![Setting::DirectAddress, Setting::Hostname]

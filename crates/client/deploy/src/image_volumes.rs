@@ -16,7 +16,6 @@ use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
 use manager_client::{list, out};
 use types::image_volume::{self, LABEL};
-use types::level::IMAGE_VOLUMES;
 use wire::api::{ContainerSpec, ServiceSpec};
 use wire::swarm::v1::ImageVolume;
 
@@ -72,21 +71,13 @@ fn inherit_image_volumes(service: &str, container: &mut ContainerSpec, volumes: 
 }
 
 impl Plan {
+    /// Members of a set keep their image volumes in either dialect.
     fn keeps_image_volumes(&self, spec: &ServiceSpec) -> bool {
-        (self.options.dialect == Dialect::Compose || is_member(spec)) && self.level >= IMAGE_VOLUMES
-    }
-
-    /// Whether the stack has members of a set. They keep their image volumes in either dialect.
-    pub(crate) fn has_members(&self) -> bool {
-        self.stack.services.iter().any(|service| is_member(&service.spec))
+        self.options.dialect == Dialect::Compose || is_member(spec)
     }
 
     /// Lets the anonymous volumes of a project continue with the data of its image volumes.
     pub(crate) fn map_mounts_to_image_volumes(&mut self, volumes: &Volumes) -> Result<()> {
-        if self.level < IMAGE_VOLUMES {
-            return Ok(());
-        }
-
         for service in &mut self.stack.services {
             let task = service.spec.task.get_or_insert_default();
             inherit_image_volumes(&service.name, container_mut(task)?, volumes);
@@ -200,7 +191,7 @@ impl Plan {
 
     /// Says which services would lose the data in their image's volumes with a node.
     pub(crate) async fn warn_of_image_volumes(&self, client: &Client) {
-        if self.options.dialect != Dialect::Compose || self.level < IMAGE_VOLUMES {
+        if self.options.dialect != Dialect::Compose {
             return;
         }
 
@@ -220,7 +211,7 @@ async fn adopt(client: &Client, stack: &str, node_id: &str, adoption: &Adoption)
     let listed = list::nodes(client, vec![node_id.to_owned()]).await?;
     let known = listed.into_iter().flat_map(types::Node::try_from).next();
     let Some(known) = known.filter(can_adopt) else {
-        let why = "its node needs swarmd 0.4.0 and a local Docker Engine that is not rootless";
+        let why = "its node needs swarmd with a local Docker Engine that is not rootless";
         return Err(CliError::Failed(why.to_owned()));
     };
 

@@ -14,7 +14,6 @@ use manager_client::resolve::{self, Named};
 use manager_client::secret_config::Kind;
 use manager_client::{out, registry};
 use rpc::Refusal;
-use types::level::REPLICATED_VOLUMES;
 use types::network::NODE_NETWORKS;
 use wire::api::privileges::credential_spec::Source;
 use wire::api::task_spec::Runtime;
@@ -27,9 +26,9 @@ use crate::builds::Built;
 use crate::files::{self, File};
 use crate::image_volumes::Unnamed;
 use crate::places::with_hint;
-use crate::preserve::{Kept, is_up_to_date, keep, names_same_image, refreshes_login};
+use crate::preserve::{Kept, is_up_to_date, keep, names_same_image, refreshes_login, stored_specs};
 use crate::release::source_of;
-use crate::volumes::{Volumes, feature_level};
+use crate::volumes::Volumes;
 use crate::{check, conflicts, host_paths, remove, replication};
 
 /// A valid id for an object that does not exist.
@@ -73,8 +72,6 @@ pub struct Plan {
     pub(crate) stack: Stack,
     pub(crate) options: Options,
     pub(crate) files: Vec<File>,
-    /// The cluster's feature level, if the specs depend on it.
-    pub(crate) level: u32,
     /// The anonymous volumes of deployed tasks, which get names before the tasks are replaced.
     pub(crate) unnamed: Unnamed,
     /// The services that the cluster has under the names or with the label of the stack.
@@ -112,7 +109,6 @@ impl Plan {
     fn new(stack: Stack, options: Options) -> Self {
         Self {
             options,
-            level: types::level::NEWEST,
             unnamed: Unnamed::new(),
             files: stack.files.iter().map(File::new).collect(),
             services: BTreeMap::new(),
@@ -184,7 +180,7 @@ impl Plan {
         };
         out::note(&format!("checking the files alone: {why}"));
         let mut plan = Self::new(plan.stack, options);
-        plan.stack.check_coverage(types::level::NEWEST).map_err(|error| with_hint(&error))?;
+        plan.stack.check_coverage().map_err(|error| with_hint(&error))?;
         plan.settle_file_owners()?;
         plan.attach_seeds(None, &Volumes::default()).await?;
         check::without_cluster(&plan).map(|()| plan)
@@ -290,15 +286,7 @@ impl Plan {
     /// image digests, and then validates it.
     pub(crate) async fn check(&mut self, client: &Client) -> Result<()> {
         let is_compose = self.options.dialect == Dialect::Compose;
-        let depends_on_level =
-            is_compose || self.stack.has_places() || self.prefers_addresses() || self.has_members();
-        if depends_on_level || self.stack.replicates_all() {
-            self.level = feature_level(client).await?;
-        }
-        self.drop_unsupported_addresses();
-
-        let may_be_replicated = self.stack.has_places() && self.level >= REPLICATED_VOLUMES;
-        let volumes = if is_compose || may_be_replicated {
+        let volumes = if is_compose || self.stack.has_places() {
             Volumes::list(client).await?
         } else {
             Volumes::default()
@@ -332,7 +320,7 @@ impl Plan {
         self.host_paths = host_paths::survey(client, self).await?;
 
         let deployed: Vec<_> = self.services.values().flat_map(|service| &service.spec).collect();
-        let conversions = replication::conversions(&self.stack, &deployed, &volumes, self.level);
+        let conversions = replication::conversions(&self.stack, &deployed, &volumes);
         for note in kept.iter().chain(&conversions) {
             out::note_with_hints(note);
         }
@@ -446,6 +434,7 @@ impl Plan {
         self.set_identity(service, deployed, &mut spec)?;
         self.label_image_volumes(deployed, &mut spec, false)?;
         self.label_project_backup(&mut spec);
+        self.label_backup_exclusions(service, &mut spec);
         self.label_coverage(service, &mut spec);
         crate::joining::mark_as_checked(&mut spec);
         if self.options.dialect == Dialect::Compose
@@ -465,7 +454,7 @@ impl Plan {
             // again.
             self.label_image_volumes(deployed, &mut spec, true)?;
             if !self.options.force {
-                crate::compat::defer_new_labels(before, &mut spec);
+                stored_specs::defer_new_labels(before, &mut spec);
             }
         }
 

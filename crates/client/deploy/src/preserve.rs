@@ -1,5 +1,7 @@
 //! Preserves parts of a service's spec across deploys, so that only a real change replaces tasks.
 
+pub(crate) mod stored_specs;
+
 use std::collections::HashSet;
 use std::hash::Hash;
 
@@ -11,8 +13,6 @@ use manager_client::error::Result;
 use types::route::{LABEL_PREFIX, Route};
 use wire::api::update_status::UpdateState;
 use wire::api::{ContainerSpec, Service, ServiceSpec};
-
-use crate::compat;
 
 /// The values to preserve from the deployed service.
 #[derive(Clone, Copy)]
@@ -36,7 +36,7 @@ pub(crate) fn keep(kept: Kept, before: &ServiceSpec, spec: &mut ServiceSpec) -> 
     let new = spec.task.get_or_insert_default();
     new.force_update = old.force_update;
 
-    compat::keep_implied_log_driver(&old, new);
+    stored_specs::keep_implied_log_driver(&old, new);
 
     keep_order(&old.networks, &mut new.networks, |network| {
         let mut aliases = network.aliases.clone();
@@ -96,8 +96,8 @@ fn keep_lists(old: &ContainerSpec, new: &mut ContainerSpec) {
     keep_order(&old.ulimits, &mut new.ulimits, Clone::clone);
     keep_order(&old.secrets, &mut new.secrets, Clone::clone);
     keep_order(&old.configs, &mut new.configs, Clone::clone);
-    let ignored = compat::labels_to_ignore(&old.mounts);
-    keep_order(&old.mounts, &mut new.mounts, |mount| compat::without_labels(mount, ignored));
+    let ignored = stored_specs::labels_to_ignore(&old.mounts);
+    keep_order(&old.mounts, &mut new.mounts, |mount| stored_specs::without_labels(mount, ignored));
     // If a name has two addresses, the first wins, so the order matters.
     let names: HashSet<_> = new.hosts.iter().map(|line| line.split(' ').nth(1)).collect();
     if names.len() == new.hosts.len() {

@@ -16,7 +16,6 @@ use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
 use releases::is_same;
 use types::git::PAUSED_NOTE;
-use types::level::RELEASES;
 use types::release::RELEASE_BYTES_MAX;
 use wire::api::update_status::UpdateState;
 use wire::api::{Service, ServiceSpec};
@@ -34,9 +33,8 @@ use crate::apply::needs_login;
 use crate::plan::{Action, Plan, container};
 use crate::preserve::normalized;
 use crate::remove;
-use crate::volumes::feature_level;
 
-/// Returns the releases of a stack, newest first. A leader that is too old for them has none.
+/// Returns the releases of a stack, newest first.
 ///
 /// # Errors
 /// If the request fails.
@@ -49,10 +47,7 @@ pub(crate) async fn list_with_settings(
     stack: &str,
 ) -> Result<pb::ListReleasesResponse> {
     let request = ListReleasesRequest { stack: stack.to_owned() };
-    match call("list the releases", client.releases().list(request)).await {
-        Err(error) if error.is_unimplemented() => Ok(pb::ListReleasesResponse::default()),
-        listed => listed,
-    }
+    call("list the releases", client.releases().list(request)).await
 }
 
 /// Returns the login name for the history. The cluster prefers the name of the caller's user.
@@ -118,9 +113,6 @@ impl Plan {
     /// Starts a release and waits as `wait` specifies. Returns its number, or `None` if the
     /// services must be sent one by one instead.
     pub(crate) async fn release(&self, client: &Client, wait: &WaitArgs) -> Result<Option<u64>> {
-        if feature_level(client).await? < RELEASES {
-            return Ok(None);
-        }
         let start = async || self.start(client, wait).await;
         let Some((release, steps)) = retry_on_conflict(start).await? else {
             return Ok(None);

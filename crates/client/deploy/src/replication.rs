@@ -8,7 +8,6 @@ use manager_client::error::{CliError, Result};
 use manager_client::out;
 use types::container::Mount;
 use types::image_volume;
-use types::level::GROWING_VOLUMES;
 use types::replication::Replication;
 use types::replication::project::{Coverage, LABEL};
 use wire::api::ServiceSpec;
@@ -60,14 +59,8 @@ pub(crate) fn conversions(
     stack: &Stack,
     deployed: &[&ServiceSpec],
     volumes: &Volumes,
-    level: u32,
 ) -> Vec<String> {
     let requested = requested(stack);
-    let pause = if level >= GROWING_VOLUMES {
-        "its data is copied while its tasks run, and they stop for the last changes"
-    } else {
-        "its tasks stop while its data is copied"
-    };
 
     let note = |volume: &LocalVolume| {
         let name = &volume.name;
@@ -80,7 +73,10 @@ pub(crate) fn conversions(
                  its data is copied"
             ))
         } else if wanted.is_on() && is_local && !is_pending(deployed, name) {
-            Some(format!("volume {name} becomes replicated; {pause}"))
+            Some(format!(
+                "volume {name} becomes replicated; its data is copied while its tasks run, and \
+                 they stop for the last changes"
+            ))
         } else {
             None
         }
@@ -156,7 +152,9 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Whether the project runs, and may have had the key while releases before 0.7.0 ignored it.
+    /// Whether the project runs, and may have had the key without its effect.
+    ///
+    /// Stored by releases before 0.7.0, which ignored the key, and recorded no settings.
     async fn may_postpone(&self, client: &Client) -> Result<bool> {
         let specs = self.services.values().flat_map(|service| &service.spec);
         let deployed: Vec<_> = specs.filter_map(coverage_of).collect();
@@ -182,7 +180,6 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use compose::{Host, Options, Project};
-    use types::level::NEWEST;
     use wire::swarm::v1::{MirrorStatus, VolumeLocation};
 
     use super::*;
@@ -224,8 +221,8 @@ mod tests {
         };
         let volumes = Volumes(vec![volume]);
         let mut notes = keep(&mut stack, &volumes);
-        stack.place(&[], NEWEST).unwrap();
-        notes.extend(conversions(&stack, &[&deployed.services[0].spec], &volumes, NEWEST));
+        stack.place(&[]).unwrap();
+        notes.extend(conversions(&stack, &[&deployed.services[0].spec], &volumes));
         (notes.concat(), requested(&stack).remove("shop_v"))
     }
 

@@ -20,7 +20,6 @@ use manager_client::error::{CliError, Result};
 use manager_client::out;
 use manager_client::secret_config::Kind;
 use types::claim::PIN_LABEL;
-use types::level::STORED_CONTENT;
 use types::seed::{self, FILE, OWNER_LABEL, Owner, PARTS_LABEL};
 use wire::api::{ContainerSpec, FileTarget, SecretReference, secret_reference};
 use wire::swarm::v1::volume_location::Status;
@@ -268,8 +267,7 @@ impl Plan {
 
         match size {
             SeedSize::Empty(owner) => {
-                let is_set = owner != Owner::ROOT && self.level >= STORED_CONTENT;
-                let label = is_set.then(|| (OWNER_LABEL, owner.to_string()));
+                let label = (owner != Owner::ROOT).then(|| (OWNER_LABEL, owner.to_string()));
                 Ok(Content { labels: Vec::from_iter(label), ..Content::default() })
             }
             SeedSize::Bytes(bytes) if bytes <= FILES_BYTES_MAX.saturating_sub(used) as u64 => {

@@ -26,7 +26,7 @@ use self::survey::Container;
 use crate::adoption::{Adoption, Node, Origin, can_adopt, is_refusal, parameter};
 use crate::plan::Plan;
 use crate::remove;
-use crate::volumes::{Volumes, feature_level};
+use crate::volumes::Volumes;
 
 /// How long the deploy may take unless the user says otherwise. The project is down meanwhile.
 const DEPLOY_TIMEOUT: Duration = Duration::from_secs(10 * 60);
@@ -187,11 +187,9 @@ impl<'a> TakeOver<'a> {
 
         let found =
             require_single_node(found, &failures).map_err(|why| refusal(&stack.name, why))?;
-        let level = types::level::STORED_CONTENT;
-        if !found.can_adopt || feature_level(client).await? < level {
+        if !found.can_adopt {
             let why = format!(
-                "it needs feature level {level}, and on node {} swarmd 0.4.0 with a local Docker \
-                 Engine that is not rootless",
+                "node {} needs swarmd with a local Docker Engine that is not rootless",
                 found.node.name
             );
             return Err(refusal(&stack.name, why));

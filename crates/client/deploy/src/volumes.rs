@@ -3,23 +3,20 @@
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use wire::swarm::v1::volume_location::Status;
-use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, StatusRequest, VolumeLocation};
+use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, VolumeLocation};
 
 /// The volumes of a cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Volumes(pub Vec<LocalVolume>);
 
 impl Volumes {
-    /// Lists the volumes. A leader that is too old for that knows of none.
+    /// Lists the volumes.
     pub(crate) async fn list(client: &Client) -> Result<Self> {
         const ATTEMPT: &str = "list volumes";
         let mut volumes = client.volumes();
         let mut all = Vec::new();
         let request = ListLocalVolumesRequest::default();
-        let mut stream = match call(ATTEMPT, volumes.list(request)).await {
-            Err(error) if error.is_unimplemented() => return Ok(Self::default()),
-            opened => opened?,
-        };
+        let mut stream = call(ATTEMPT, volumes.list(request)).await?;
         let failed = |status| CliError::call(ATTEMPT, &status);
         while let Some(volume) = stream.message().await.map_err(failed)? {
             all.push(volume);
@@ -54,16 +51,4 @@ pub async fn learn_volumes(client: &Client, project: &mut compose::Project) -> R
     let writers = volumes.into_iter().flat_map(|volume| volume.former_writers);
     project.set_former_writers(writers.map(Into::into).collect());
     Ok(())
-}
-
-/// The feature level of the cluster.
-///
-/// # Errors
-/// If the request fails.
-pub async fn feature_level(client: &Client) -> Result<u32> {
-    let mut cluster = client.cluster();
-    match call("read the feature level", cluster.status(StatusRequest {})).await {
-        Err(error) if error.is_unimplemented() => Ok(types::level::OLDEST),
-        status => Ok(status?.feature_level),
-    }
 }

@@ -38,12 +38,12 @@ use rpc::v1::users_client::UsersClient;
 use rpc::v1::variables_client::VariablesClient;
 use rpc::v1::volumes_client::VolumesClient;
 use tokio::net::UnixStream;
-use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
 use crate::error::{CliError, Result};
-use crate::https::{self, Bearer};
+use crate::https;
+use crate::level::Channel;
 use crate::link::{Link, Services};
 use crate::ssh::{FAILOVER_TIMEOUT, Remote};
 
@@ -67,9 +67,6 @@ const CONNECTION_WINDOW_BYTES: u32 = 256 * 1024 * 1024;
 fn endpoint() -> Endpoint {
     Endpoint::from_static(AUTHORITY).initial_connection_window_size(CONNECTION_WINDOW_BYTES)
 }
-
-/// A connection whose calls carry the user's token, if there is one.
-pub type Channel = InterceptedService<Link, Bearer>;
 
 /// A connected manager.
 #[derive(Clone)]
@@ -97,7 +94,7 @@ impl Client {
         let endpoint = endpoint().connect_timeout(CALL_TIMEOUT);
         let channel = endpoint.connect_with_connector_lazy(connector);
         Ok(Self {
-            channel: Channel::new(Link::Connection(channel), Bearer::default()),
+            channel: Channel::new(Link::Connection { channel, bearer: None }),
             socket: Some(socket.to_owned()),
             remote_url: None,
         })
@@ -106,7 +103,8 @@ impl Client {
     /// Creates a client for the manager in this process. `services` carries the caller's identity.
     pub fn direct(services: Services) -> Self {
         Self {
-            channel: Channel::new(Link::Direct(services), Bearer::default()),
+            // Every leader that this manager can follow knows the console's calls.
+            channel: Channel::new(Link::Direct(services)).unchecked(),
             socket: None,
             remote_url: None,
         }
@@ -138,7 +136,7 @@ impl Client {
         })?;
 
         Ok(Self {
-            channel: Channel::new(Link::Connection(channel), Bearer::default()),
+            channel: Channel::new(Link::Connection { channel, bearer: None }),
             socket: None,
             remote_url: Some(url),
         })
@@ -159,10 +157,25 @@ impl Client {
             CliError::Failed(format!("cannot reach swarmd at {url}: {why}"))
         })?;
         Ok(Self {
-            channel: Channel::new(Link::Connection(channel), bearer),
+            channel: Channel::new(Link::Connection { channel, bearer: Some(bearer) }),
             socket: None,
             remote_url: Some(url.to_owned()),
         })
+    }
+
+    /// Returns a client that also changes a cluster whose feature level is too low for this
+    /// program. It is only for changes that every release understands.
+    #[must_use]
+    pub fn at_any_level(&self) -> Self {
+        Self { channel: self.channel.clone().unchecked(), ..self.clone() }
+    }
+
+    /// Checks the feature level now, for a command that changes machines instead of the cluster.
+    ///
+    /// # Errors
+    /// Fails if the level is too low for this program, or cannot be read.
+    pub async fn check_level(&self, attempt: &str) -> Result<()> {
+        call(attempt, async { self.channel.check().await.map(Response::new) }).await
     }
 
     /// The address of the manager, if it is on another machine.

@@ -6,6 +6,8 @@ use docker_cli::spec::error::SpecError;
 use rpc::Refusal;
 use tonic::{Code, Status};
 
+use crate::previous;
+
 /// The command succeeded.
 pub const EXIT_DONE: u8 = 0;
 /// The command failed.
@@ -145,9 +147,6 @@ impl CliError {
     }
 }
 
-/// The suffix of the error message for an unknown RPC, in every release.
-const UNKNOWN_METHOD: &str = "is not offered by this manager";
-
 /// Returns the message of a failed call, with a hint where one helps.
 fn reason(status: &Status) -> String {
     let message = match status.message() {
@@ -164,7 +163,7 @@ fn reason(status: &Status) -> String {
              lost for good, stop a survivor and start it with `swarmd run --force-new-cluster`)"
         ),
         Code::Unavailable => format!("{message} (`swarmctl cluster status` shows the managers)"),
-        Code::Unimplemented if message.ends_with(UNKNOWN_METHOD) => format!(
+        _ if previous::is_unknown_method(status) => format!(
             "{message}\nhint: this command needs a newer version of swarmd; upgrade all managers"
         ),
         Code::Internal => format!("unexpected answer: {message}"),
@@ -198,7 +197,7 @@ mod tests {
 
     #[test]
     fn quorum_loss_error_has_a_recovery_hint() {
-        let status = Status::unavailable("no leader: a majority of the managers must be running");
+        let status = Refusal::NoQuorum.mark(Status::unavailable("no leader"));
         assert!(reason(&status).ends_with("`swarmd run --force-new-cluster`)"));
     }
 }

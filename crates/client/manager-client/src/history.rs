@@ -9,7 +9,7 @@ use crate::error::{CliError, Result};
 /// A manager ends a search after 30 seconds, and may first have waited for a keeper.
 const SEARCH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
 
-/// Returns the settings, or `None` if the cluster keeps nothing or its managers are too old to.
+/// Returns the settings, or `None` if the cluster keeps nothing, or the call fails.
 pub async fn retention(client: &Client) -> Option<pb::LogRetention> {
     let mut history = client.history();
     let request = history.get_retention(pb::GetLogRetentionRequest::default());

@@ -4,6 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
+use docker_cli::parse::input::read_text;
 use pki::users;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -13,10 +14,8 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, Signatur
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::service::Interceptor;
+use tonic::codegen::http::HeaderValue;
 use tonic::transport::Uri;
-use tonic::{Request, Status};
 use types::image::Sha256;
 
 use crate::error::{CliError, Result};
@@ -25,19 +24,6 @@ use crate::ssh::FAILOVER_TIMEOUT;
 
 /// Docker's port for TLS.
 const PORT_DEFAULT: u16 = 2376;
-
-/// Adds the user's token, if there is one, to every call.
-#[derive(Clone, Default)]
-pub struct Bearer(Option<MetadataValue<Ascii>>);
-
-impl Interceptor for Bearer {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(value) = &self.0 {
-            request.metadata_mut().insert("authorization", value.clone());
-        }
-        Ok(request)
-    }
-}
 
 /// Host and port of `https://HOST[:PORT]`.
 pub(crate) fn address(url: &str) -> Option<(String, u16)> {
@@ -50,24 +36,24 @@ pub(crate) fn address(url: &str) -> Option<(String, u16)> {
     (is_plain && !host.is_empty()).then(|| (host.to_owned(), port))
 }
 
-/// Reads the token from `SWARMCTL_TOKEN_FILE` or `SWARMCTL_TOKEN`, and returns it with the CA
-/// fingerprint that it pins. The token has no flag, because other local users can read command
-/// lines.
-pub(crate) fn token() -> Result<(Bearer, Sha256)> {
+/// Reads the token from `SWARMCTL_TOKEN_FILE` or `SWARMCTL_TOKEN`, and returns its header with
+/// the CA fingerprint that it pins. The token has no flag, because other local users can read
+/// command lines.
+pub(crate) fn token() -> Result<(HeaderValue, Sha256)> {
     let token = match std::env::var_os("SWARMCTL_TOKEN_FILE").filter(|path| !path.is_empty()) {
-        Some(path) => std::fs::read_to_string(&path).map_err(|error| {
+        Some(path) => read_text(&path).map_err(|error| {
             CliError::Failed(format!("cannot read {}: {error}", path.display()))
         })?,
         None => std::env::var("SWARMCTL_TOKEN").unwrap_or_default(),
     };
-    let value = format!("Bearer {}", token.trim()).parse::<MetadataValue<Ascii>>();
+    let value = format!("Bearer {}", token.trim()).parse::<HeaderValue>();
     let (Some(pinned), Ok(mut value)) = (users::pinned_by(token.trim()), value) else {
         let text = "an https:// host needs a user token\nhint: set SWARMCTL_TOKEN or \
                     SWARMCTL_TOKEN_FILE to a token that begins with SWMUSR-1-";
         return Err(CliError::Usage(text.to_owned()));
     };
     value.set_sensitive(true);
-    Ok((Bearer(Some(value)), pinned))
+    Ok((value, pinned))
 }
 
 /// Connects to the first of several managers that answers. A broken connection is dialed again,

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use docker_cli::parse::text::{decode, read_bounded};
+use docker_cli::parse::input::read_bounded;
 
 /// The content of a file, or of standard input for `-`.
 ///
@@ -23,10 +23,5 @@ pub fn bytes(path: &Path) -> io::Result<Vec<u8>> {
 /// # Errors
 /// Also fails if the content is not valid text.
 pub fn text(path: &Path) -> io::Result<String> {
-    decode(&bytes(path)?).map_err(io::Error::other)
-}
-
-/// Decodes text of which only the ASCII part matters, such as a kit below a note in Latin-1.
-pub fn decode_lossy(bytes: &[u8]) -> String {
-    decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned())
+    Ok(text::decode(&bytes(path)?)?)
 }

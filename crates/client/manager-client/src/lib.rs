@@ -1,6 +1,7 @@
 //! The manager client and the helpers that `swarmctl` commands share.
 //!
 //! - [`client`], [`endpoint`], [`ssh`], [`https`]: connections. [`error`]: errors and exit codes.
+//! - [`level`], [`previous`]: the feature levels and the releases that this client works with.
 //! - [`resolve`]: finding an object by name or ID. [`list`]: listing objects.
 //! - [`check`]: dry runs. [`wait`]: all waiting.
 //! - [`input`], [`out`]: input files, standard output and standard error.
@@ -17,7 +18,6 @@
 
 pub mod check;
 pub mod client;
-mod compat;
 pub mod credentials_file;
 pub mod debug;
 pub mod endpoint;
@@ -28,7 +28,7 @@ pub mod https;
 pub mod inner_volumes;
 pub mod input;
 pub mod leave;
-mod level;
+pub mod level;
 pub mod link;
 pub mod list;
 pub mod network;
@@ -36,6 +36,7 @@ pub mod node_engine;
 pub mod operation;
 pub mod out;
 pub mod pin;
+pub mod previous;
 pub mod recovery;
 pub mod registry;
 pub mod removed_manager;

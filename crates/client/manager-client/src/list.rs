@@ -68,7 +68,7 @@ pub async fn tasks(client: &Client, filters: &Filters, summary: bool) -> Result<
 }
 
 /// Returns a filter for these IDs. With too many IDs, returns an empty filter, which matches all
-/// objects. Older managers compare each ID with each object, so a long filter would be slow.
+/// objects.
 pub fn by_ids<'a>(ids: impl IntoIterator<Item = &'a String>) -> Vec<String> {
     let ids: BTreeSet<_> = ids.into_iter().filter(|id| !id.is_empty()).collect();
     match ids.len() {
@@ -154,14 +154,7 @@ pub async fn each_service(
 ) -> Result<()> {
     const ATTEMPT: &str = "list the services";
     let request = api::ListServicesRequest { filters: Some(filters) };
-    let mut stream = match call(ATTEMPT, client.cluster().stream_services(request.clone())).await {
-        Err(error) if error.is_unimplemented() => {
-            let listed = call(ATTEMPT, client.control().list_services(request)).await?;
-            listed.services.into_iter().for_each(take);
-            return Ok(());
-        }
-        stream => stream?,
-    };
+    let mut stream = call(ATTEMPT, client.cluster().stream_services(request)).await?;
     let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
     while let Some(service) = stream.message().await.map_err(stream_error)? {
         take(service);
@@ -182,7 +175,7 @@ pub async fn networks(
     Ok(listed.networks)
 }
 
-/// Lists the configs that match the filters. Their data is omitted, except by older managers.
+/// Lists the configs that match the filters. Their data is omitted.
 ///
 /// # Errors
 /// Fails if the request fails.
@@ -192,12 +185,7 @@ pub async fn configs(
 ) -> Result<Vec<api::Config>> {
     const ATTEMPT: &str = "list the configs";
     let request = api::ListConfigsRequest { filters: Some(filters) };
-    let mut stream = match call(ATTEMPT, client.cluster().stream_configs(request.clone())).await {
-        Err(error) if error.is_unimplemented() => {
-            return Ok(call(ATTEMPT, client.control().list_configs(request)).await?.configs);
-        }
-        stream => stream?,
-    };
+    let mut stream = call(ATTEMPT, client.cluster().stream_configs(request)).await?;
     let mut configs = Vec::new();
     let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
     while let Some(config) = stream.message().await.map_err(stream_error)? {

@@ -264,9 +264,7 @@ async fn find(client: &Client, wanted: Wanted<'_>) -> Result<FindImageResponse> 
         source: Some(source.cloned().unwrap_or_default()),
     };
     match call(&format!("look up image {image}"), client.image_store().find(request)).await {
-        Err(error) if error.is_unimplemented() || error.is(Refusal::NoManager) => {
-            Ok(FindImageResponse::default())
-        }
+        Err(error) if error.is(Refusal::NoManager) => Ok(FindImageResponse::default()),
         found => found,
     }
 }
@@ -293,10 +291,7 @@ async fn look_up(client: &Client, image: &str, args: &SpecArgs) -> Result<Resolv
     let request =
         ResolveImageRequest { image: image.to_owned(), registry_auth: login.unwrap_or_default() };
     let attempt = format!("look up image {image}");
-    match call(&attempt, client.images().resolve(request)).await {
-        Err(error) if error.is_unimplemented() => Ok(ResolveImageResponse::default()),
-        found => found,
-    }
+    call(&attempt, client.images().resolve(request)).await
 }
 
 /// Returns whether `before` is `image` with a digest appended.

@@ -17,17 +17,13 @@ use crate::wait::Wait;
 /// The state in which both copies are current.
 pub const REPLICATED: &str = ReplicationState::Replicated.name();
 
-/// Returns the groups of replicated volumes, or only that of `volume` unless it is empty. A leader
-/// that is too old for them has none.
+/// Returns the groups of replicated volumes, or only that of `volume` unless it is empty.
 ///
 /// # Errors
 /// Fails if no leader answers.
 pub async fn list(client: &Client, volume: &str) -> Result<Vec<MirrorStatus>> {
     let request = ListMirrorsRequest { volume: volume.to_owned() };
-    match call("list replicated volumes", client.replication_groups().list(request)).await {
-        Err(error) if error.is_unimplemented() => Ok(Vec::new()),
-        answer => Ok(answer?.mirrors),
-    }
+    Ok(call("list replicated volumes", client.replication_groups().list(request)).await?.mirrors)
 }
 
 /// Lists the groups until `judge` returns a result. `volume` is as for [`list`].

@@ -26,9 +26,10 @@ pub fn read_flag_file(flag: &str, path: Option<&Path>) -> Result<Vec<u8>> {
         return Ok(Vec::new());
     };
     let refuse = |why: String| CliError::flag(flag, &path.display().to_string(), why);
-    match input::bytes(path) {
-        Ok(bytes) if bytes.is_empty() => Err(refuse("the file is empty".into())),
-        read => read.map_err(|error| refuse(error.to_string())),
+    let bytes = input::bytes(path).map_err(|error| refuse(error.to_string()))?;
+    match text::decode_lossy(&bytes).as_ref() {
+        "" => Err(refuse("the file is empty".into())),
+        pem => Ok(pem.into()),
     }
 }
 

@@ -6,7 +6,7 @@ use crate::client::{Client, call};
 use crate::error::Result;
 use crate::out::inspect::combine_errors;
 use crate::wait::{WaitArgs, removal};
-use crate::{level, out, resolve};
+use crate::{out, resolve};
 
 /// Creates a service.
 ///
@@ -15,7 +15,6 @@ use crate::{level, out, resolve};
 pub async fn create(client: &Client, spec: ServiceSpec) -> Result<Service> {
     let name = spec.annotations.as_ref().map_or("", |a| &a.name);
     let attempt = format!("create service {name}");
-    level::check(client, &attempt, Some(&spec)).await?;
     let request = api::CreateServiceRequest { spec: Some(spec) };
     let created = call(&attempt, client.control().create_service(request)).await?;
     Ok(created.service.unwrap_or_default())
@@ -50,8 +49,6 @@ pub async fn update_with_consequences(
     attempt: &str,
     request: api::UpdateServiceRequest,
 ) -> Result<Updated> {
-    level::check(client, attempt, request.spec.as_ref()).await?;
-
     let send = async {
         let request = rpc::admission::from_full_client(request);
         let response = client.control().update_service(request).await?;

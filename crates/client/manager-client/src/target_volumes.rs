@@ -38,10 +38,7 @@ pub async fn list(client: &Client, target: &str, patience: Patience) -> Result<C
     let listed = list_snapshots(client, target, "", patience).await?;
     let outcome = listed.outcome.unwrap_or_default();
     if outcome.repositories.is_empty() {
-        let why = match outcome.message.as_str() {
-            "" => "that needs feature level 6",
-            message => message,
-        };
+        let why = &outcome.message;
         return Err(CliError::Failed(format!("cannot list the volumes of target {target}: {why}")));
     }
 

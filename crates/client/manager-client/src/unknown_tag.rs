@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn only_a_node_that_reports_its_images_is_known_to_lack_one() {
         let held = "nginx:latest host:5000/app:1 redis@sha256:00";
-        let own = node(&[("swarm.agent", "0.3.0"), ("swarm.images", held)]);
+        let own = node(&[("swarm.agent", "0.8.0"), ("swarm.images", held)]);
         for image in ["docker.io/library/nginx", "host:5000/app:1", "redis:7@sha256:00"] {
             assert!(!lacks(&own, image), "{image}");
         }

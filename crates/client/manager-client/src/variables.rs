@@ -1,10 +1,9 @@
 //! The variables that the cluster stores for compose projects.
 
-use types::level::VARIABLES;
 use wire::swarm::v1 as pb;
 
 use crate::client::{Client, call};
-use crate::error::{CliError, Result};
+use crate::error::Result;
 
 /// Lists the variables of a project without their values.
 ///
@@ -12,11 +11,7 @@ use crate::error::{CliError, Result};
 /// If the call fails.
 pub async fn list(client: &Client, project: &str) -> Result<Vec<pb::StoredVariable>> {
     let request = pb::ListVariablesRequest { project: project.to_owned() };
-    match call("list the stored variables", client.variables().list(request)).await {
-        // A cluster stores no variables while any of its managers lacks this call.
-        Err(error) if error.is_unimplemented() => Ok(Vec::new()),
-        answer => Ok(answer?.variables),
-    }
+    Ok(call("list the stored variables", client.variables().list(request)).await?.variables)
 }
 
 /// Lists the variables of a project with their values.
@@ -41,10 +36,5 @@ pub async fn change(
     client: &Client,
     request: pb::ChangeVariablesRequest,
 ) -> Result<pb::ChangeVariablesResponse> {
-    match call("change the stored variables", client.variables().change(request)).await {
-        Err(error) if error.is_unimplemented() => Err(CliError::Failed(format!(
-            "a stored variable needs feature level {VARIABLES}; upgrade all managers"
-        ))),
-        answer => answer,
-    }
+    call("change the stored variables", client.variables().change(request)).await
 }

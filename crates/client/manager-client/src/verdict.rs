@@ -19,7 +19,7 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Reads the verdict of a prediction. Managers before 0.7.0 give none.
+    /// Reads the verdict of a prediction. That for a single node, a preview or a drill has none.
     pub fn of(project: &str, answer: &WhatIfResponse) -> Option<Self> {
         let verdict = answer.verdict.as_ref()?;
         Some(Self {

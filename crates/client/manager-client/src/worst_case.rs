@@ -20,16 +20,16 @@ pub struct WorstCase {
     pub is_notable: bool,
     /// The name of the node.
     pub hostname: String,
-    /// The effects of its loss. Managers of 0.5.0 send none.
+    /// The effects of its loss.
     pub effects: Vec<String>,
     /// What would help most; empty if the loss is harmless.
     pub remedy: String,
-    /// What the losses of all nodes add up to. Managers before 0.7.0 send none.
+    /// What the losses of all nodes add up to. A preview or a drill has no verdict.
     pub verdict: Option<Verdict>,
 }
 
 /// Asks for the worst case of a stack, or of the cluster for an empty name. Returns `None` if the
-/// request fails, as it does on a worker, without a quorum, or with an older leader.
+/// request fails, as it does on a worker or without a quorum.
 pub async fn of(client: &Client, stack: &str) -> Option<WorstCase> {
     let request = WhatIfRequest { stack: stack.to_owned(), worst_only: true, ..<_>::default() };
     let mut service = client.node_loss();

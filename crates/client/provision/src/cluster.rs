@@ -36,12 +36,9 @@ pub(crate) fn version(node: &Node) -> Option<&str> {
     NodeConditions::of(&engine.labels).agent_version()
 }
 
-/// Fails if the cluster's feature level allows no witnesses.
-pub(crate) fn require_witnesses(status: &StatusResponse) -> Result<()> {
-    if status.feature_level < types::level::WITNESSES {
-        return Err(CliError::Failed(types::witness::LEVEL_TOO_LOW.to_owned()));
-    }
-    Ok(())
+/// Returns whether a node is the leader.
+pub(crate) fn leads(node: &Node) -> bool {
+    node.manager_status.as_ref().is_some_and(|manager| manager.leader)
 }
 
 /// The login that was used to add a node.
@@ -153,9 +150,7 @@ pub(crate) async fn change(
 pub(crate) async fn unlock_key(client: &Client) -> Result<String> {
     let mut ca = client.ca();
     let request = api::GetUnlockKeyRequest {};
-    let key = match call("read the unlock key", ca.get_unlock_key(request)).await {
-        Err(error) if error.is_unimplemented() => None,
-        answer => seal::Key::from_slice(&answer?.unlock_key),
-    };
+    let answer = call("read the unlock key", ca.get_unlock_key(request)).await?;
+    let key = seal::Key::from_slice(&answer.unlock_key);
     Ok(key.map(|key| key.expose_text()).unwrap_or_default())
 }

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use docker_cli::parse::text::{decode, read_bounded};
+use atomic_write_file::AtomicWriteFile;
+use atomic_write_file::unix::OpenOptionsExt as _;
+use docker_cli::parse::input::read_text;
 use manager_client::error::{CliError, Result};
 use serde::{Deserialize, Serialize};
 
@@ -116,8 +119,7 @@ impl Config {
             return Ok(Self::default());
         }
         let read = || -> io::Result<Self> {
-            let text = decode(&read_bounded(std::fs::File::open(&path)?)?);
-            match text.map_err(io::Error::other)?.trim() {
+            match read_text(&path)?.trim() {
                 "" => Ok(Self::default()),
                 text => Ok(serde_json::from_str(text)?),
             }
@@ -148,16 +150,15 @@ impl Config {
         lock.lock().map_err(cannot)?;
         let mut config = Self::load_from(dir)?;
         change(&mut config)?;
-        config.write(dir).map_err(cannot)
+        write_json(&dir.join(FILE), &config).map_err(cannot)
     }
+}
 
-    fn write(&self, dir: &Path) -> io::Result<()> {
-        let mut file = tempfile::NamedTempFile::new_in(dir)?;
-        writeln!(file, "{}", serde_json::to_string_pretty(self)?)?;
-        file.as_file().sync_all()?;
-        file.persist(dir.join(FILE))?;
-        Ok(())
-    }
+/// Replaces a file durably. Only its owner may read it.
+pub(crate) fn write_json(path: &Path, value: &impl Serialize) -> io::Result<()> {
+    let mut file = AtomicWriteFile::options().preserve_mode(false).mode(0o600).open(path)?;
+    writeln!(file, "{}", serde_json::to_string_pretty(value)?)?;
+    file.commit()
 }
 
 #[cfg(test)]

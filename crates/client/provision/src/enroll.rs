@@ -287,9 +287,6 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     let source = args.common.source.load()?;
     let (endpoint, client) = selection.reach().await?;
     let status = cluster::status(&client).await?;
-    if args.witness {
-        cluster::require_witnesses(&status)?;
-    }
     let is_manager = args.manager || args.witness;
     let settings = resolve::current_cluster(&client).await?;
     let mut seed = describe_seed(&endpoint, &status, settings.vxlanudp_port).await?;
@@ -307,6 +304,11 @@ pub(crate) async fn add(selection: &Selection, args: &AddArgs) -> Result<()> {
     };
     let plans =
         machines.iter().map(|machine| machine.plan(&source, goal)).collect::<Result<Vec<_>>>()?;
+
+    // The login of an existing node is recorded at any level, because `machine upgrade` needs it.
+    if plans.iter().any(|steps| steps.contains(&Step::Join)) {
+        client.check_level("add a machine").await?;
+    }
     if seed.is_encrypted && !args.witness {
         machines.iter().try_for_each(check_wireguard)?;
     }

@@ -29,6 +29,7 @@ mod list;
 mod login;
 mod plan;
 mod ports;
+mod previous;
 mod provider;
 pub mod reboot;
 mod release;

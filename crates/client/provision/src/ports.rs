@@ -36,7 +36,6 @@ pub(crate) struct Seed {
 
 impl Seed {
     /// Reads whether the cluster uses WireGuard and the ingress, which need additional ports.
-    /// Managers before 0.3.0 support neither.
     pub(crate) async fn read_features(&mut self, client: &Client) {
         let mut networks = client.networks();
         let mut ingress = client.ingress();

@@ -11,8 +11,8 @@ use types::Refusal;
 use wire::swarm::v1 as pb;
 
 use self::follow::Follower;
+use crate::cluster;
 use crate::context::Selection;
-use crate::{cluster, failed};
 
 /// Flags of `node reboot`.
 #[derive(Debug, clap::Args)]
@@ -115,7 +115,7 @@ pub async fn run(selection: &Selection, client: Client, args: &RebootArgs) -> Re
 /// Reads the window, the queue, and which nodes require a reboot.
 ///
 /// # Errors
-/// If the call fails, as it does on managers before 0.5.0.
+/// If the call fails.
 pub async fn status(client: &Client) -> Result<pb::RebootStatus> {
     call("read the reboot queue", client.reboots().get(pb::GetRebootsRequest {})).await
 }
@@ -136,12 +136,7 @@ async fn request_for(
 }
 
 async fn plan(client: &Client, request: &pb::RebootRequest) -> Result<pb::RebootPlan> {
-    match call("plan the reboots", client.reboots().plan(request.clone())).await {
-        Err(error) if error.is_unimplemented() => {
-            Err(failed("the managers are too old to reboot nodes", "upgrade all managers"))
-        }
-        answer => answer,
-    }
+    call("plan the reboots", client.reboots().plan(request.clone())).await
 }
 
 fn check_none_skipped(plan: &pb::RebootPlan, verb: &str) -> Result<()> {

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use manager_client::error::Result;
 use manager_client::out;
+use url::Url;
 
 use crate::buildah::Buildah;
 use crate::failed;
@@ -68,7 +69,7 @@ impl Release {
     /// Returns the programs for an architecture, as `uname -m` prints it.
     pub(crate) fn programs(&self, architecture: &str) -> Result<Lookup> {
         let sums = self.read(SUMS, SUMS_BYTES_MAX)?;
-        let sums = String::from_utf8_lossy(&sums);
+        let sums = text::decode_lossy(&sums);
         let absent = |what: String| Ok(Lookup::Absent(format!("{} {what}", self.locate(SUMS))));
 
         let own_version = env!("CARGO_PKG_VERSION");
@@ -123,9 +124,12 @@ impl Release {
         match self {
             Self::Directory(dir) => dir.join(file).display().to_string(),
             Self::Url(url) | Self::Origin(url) => {
-                let (scheme, rest) = url.split_once("://").unwrap_or_default();
-                let login = rest.split('/').next().and_then(|host| host.rfind('@'));
-                format!("{scheme}://{}/{file}", &rest[login.map_or(0, |at| at + 1)..])
+                let without_login =
+                    Url::parse(&format!("{url}/{file}")).ok().and_then(|mut url| {
+                        url.set_username("").and(url.set_password(None)).ok()?;
+                        Some(url)
+                    });
+                without_login.map_or_else(|| file.to_owned(), String::from)
             }
         }
     }
@@ -162,7 +166,7 @@ fn packages<'a>(sums: &'a str, architecture: &str) -> Vec<Listed<'a>> {
 /// Returns the files in whose names `version_of` finds a version.
 fn listed<'a>(sums: &'a str, version_of: impl Fn(&'a str) -> Option<&'a str>) -> Vec<Listed<'a>> {
     let read_line = |line: &'a str| {
-        let (checksum, file) = line.trim_start_matches('\u{feff}').split_once(' ')?;
+        let (checksum, file) = line.split_once(' ')?;
         let file = file.trim().trim_start_matches('*');
         let version = version_of(file)?;
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._~+-".contains(c);

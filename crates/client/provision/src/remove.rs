@@ -285,13 +285,7 @@ pub(crate) async fn check_volumes(
         }
         Ok(tonic::Response::new(names))
     };
-    let mut names: Vec<String> = match call("list volumes", list).await {
-        Err(error) if error.is_unimplemented() => {
-            let hint = "check the node's volumes yourself, then add --abandon-volumes";
-            return Err(failed("the managers are too old to list volumes", hint));
-        }
-        listed => listed?,
-    };
+    let mut names: Vec<String> = call("list volumes", list).await?;
     if names.is_empty() {
         return Ok(());
     }

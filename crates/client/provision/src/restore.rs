@@ -81,7 +81,7 @@ impl RestoreArgs {
 fn read<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T> {
     let failed = |why: String| CliError::Failed(format!("cannot use {}: {why}", path.display()));
     let bytes = input::bytes(path).map_err(|error| failed(error.to_string()))?;
-    parse(&input::decode_lossy(&bytes)).map_err(failed)
+    parse(&text::decode_lossy(&bytes)).map_err(failed)
 }
 
 impl Restore<'_> {

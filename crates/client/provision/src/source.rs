@@ -55,8 +55,7 @@ pub(crate) enum Source {
 
 /// The SHA-256 of some bytes, as `sha256sum` prints it.
 pub(crate) fn checksum(content: &[u8]) -> String {
-    let sum = digest(&SHA256, content);
-    sum.as_ref().iter().map(|b| format!("{b:02x}")).collect()
+    hex::encode(digest(&SHA256, content))
 }
 
 impl Blob {
@@ -168,8 +167,8 @@ impl Sources {
 /// Returns the command that adds the programs for an architecture to a directory.
 pub(crate) fn build_command(architecture: &str, dir: &Path) -> String {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
-    let dir = dir.to_string_lossy().replace('\'', r"'\''");
-    format!("cargo xtask package --target {architecture}-unknown-linux-gnu --out '{dir}'")
+    let dir = text::quote(&dir.to_string_lossy());
+    format!("cargo xtask package --target {architecture}-unknown-linux-gnu --out {dir}")
 }
 
 impl SourceArgs {

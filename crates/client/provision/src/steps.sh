@@ -405,15 +405,7 @@ step_enter() {
     lock
     [ ! -e $state/cluster ] || return 0
     [ -z "$advertise" ] || flags+=("--advertise-addr=$advertise")
-    if [ "$encrypt" = yes ] && [[ $(/usr/bin/swarmd init --help) != *--encrypt-traffic* ]]; then
-        die "this version of swarmd cannot encrypt traffic" \
-            "hint: install 0.3.0 or later, or add --encrypt-traffic=false"
-    fi
-    if [ "$witness" = yes ]; then
-        [[ $(/usr/bin/swarmd join --help) == *--witness* ]] ||
-            die "this version of swarmd cannot be a witness" "hint: install 0.6.0 or later"
-        flags+=(--witness)
-    fi
+    [ "$witness" != yes ] || flags+=(--witness)
     allow_reboots
     ! has_systemd || quietly systemctl enable swarmd
     # The daemon must not choose host processes because the engine is not ready.

@@ -15,7 +15,7 @@ use crate::context::Selection;
 use crate::plan::{Goal, Step};
 use crate::replication::{blocks_restart, wait_until_free};
 use crate::source::SourceArgs;
-use crate::{cluster, failed};
+use crate::{cluster, failed, previous};
 
 /// How long a replicated volume may take to catch up after the restart of the previous node.
 const REBUILD_TIMEOUT: Duration = Duration::from_secs(120);
@@ -48,8 +48,11 @@ pub(crate) async fn run(selection: &Selection, args: &UpgradeArgs) -> Result<()>
     let client = selection.connect().await?;
     let config = Config::load()?;
 
+    let all = list::nodes(&client, Vec::new()).await?;
+    previous::check_rolling_upgrade(&all)?;
+
     let mut work = Vec::new();
-    for node in nodes(&client, args).await? {
+    for node in nodes(&client, all, args).await? {
         let machine = Machine::inspect(&cluster::access(&config, &node)?.login).await?;
         let steps = machine.plan(&source, Goal::Upgrade { node: &node.id })?;
         work.push((node, machine, steps));
@@ -73,19 +76,14 @@ pub(crate) async fn run(selection: &Selection, args: &UpgradeArgs) -> Result<()>
 
 /// Returns the nodes in upgrade order: followers, the leader, then workers. The leader is the last
 /// manager, so that leadership changes only once.
-async fn nodes(client: &Client, args: &UpgradeArgs) -> Result<Vec<Node>> {
-    let mut nodes = if args.all {
-        list::nodes(client, Vec::new()).await?
-    } else {
-        cluster::named(client, &args.nodes).await?
-    };
+async fn nodes(client: &Client, all: Vec<Node>, args: &UpgradeArgs) -> Result<Vec<Node>> {
+    let mut nodes = if args.all { all } else { cluster::named(client, &args.nodes).await? };
     let is_stock = |node: &mut Node| args.all && cluster::version(node).is_none();
     for node in nodes.extract_if(.., is_stock) {
         out::note(&format!("Skipping node {}, which does not run swarmd.", node.name()));
     }
     nodes.sort_by_key(|node| {
-        let leads = node.manager_status.as_ref().is_some_and(|m| m.leader);
-        (node.role() != NodeRole::Manager, leads, node.name().to_owned())
+        (node.role() != NodeRole::Manager, cluster::leads(node), node.name().to_owned())
     });
     Ok(nodes)
 }

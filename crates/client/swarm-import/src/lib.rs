@@ -126,13 +126,7 @@ fn attach_credentials(plan: &mut Plan) -> Result<()> {
 /// more.
 async fn check_plan(client: &Client, plan: &mut Plan) -> Result<()> {
     loop {
-        let response = match check(client, plan.changes()).await {
-            Err(error) if error.is_unimplemented() => {
-                let why = "the leader runs a version of swarmd without import; upgrade it";
-                return Err(CliError::Failed(why.into()));
-            }
-            response => response?,
-        };
+        let response = check(client, plan.changes()).await?;
         if !plan.apply_refusals(&response.refusals) {
             return Ok(());
         }

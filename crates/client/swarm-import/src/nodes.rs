@@ -8,14 +8,10 @@ use manager_client::error::Result;
 use manager_client::resolve::{self, Named};
 use manager_client::{list, out};
 use serde_json::Value;
-use types::{Labels, level, waiting_labels};
+use types::{Labels, waiting_labels};
 use wire::api::{self, node_status::State};
-use wire::swarm::v1::StatusRequest;
 
 use crate::source::text;
-
-const LEVEL_TOO_LOW: &str =
-    "labels wait for a node from feature level 2 on; import again when it has joined";
 
 /// What the import did with the labels of one node.
 enum Outcome {
@@ -26,7 +22,6 @@ enum Outcome {
 
 /// Adds the missing labels and prints a line for each node. Returns the number of refusals.
 pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -> Result<usize> {
-    let status = call("read the status", client.cluster().status(StatusRequest {})).await?;
     let wanted = by_hostname(nodes);
 
     let mut refused = 0;
@@ -49,15 +44,11 @@ pub(crate) async fn import(client: &Client, nodes: &[Value], is_dry_run: bool) -
     absent.retain(|hostname, _| find_node(&joined, hostname).is_none());
 
     // A transient error ends the import. Any other error affects only the nodes concerned.
-    let stored = if status.feature_level < level::WAITING_LABELS {
-        Err(LEVEL_TOO_LOW.to_owned())
-    } else {
-        let store = async || store_pending_labels(client, &absent, is_dry_run).await;
-        match retry_on_conflict(store).await {
-            Ok(changed_hosts) => Ok(changed_hosts),
-            Err(error) if error.is_transient() => return Err(error),
-            Err(error) => Err(error.to_string()),
-        }
+    let store = async || store_pending_labels(client, &absent, is_dry_run).await;
+    let stored = match retry_on_conflict(store).await {
+        Ok(changed_hosts) => Ok(changed_hosts),
+        Err(error) if error.is_transient() => return Err(error),
+        Err(error) => Err(error.to_string()),
     };
     for hostname in absent.keys() {
         let outcome = match &stored {

@@ -279,7 +279,7 @@ async fn storage_with_removed(client: &Client, name: &str) -> Result<Storage> {
     let list_removed = all(volumes.list_removed(pb::ListRemovedVolumesRequest {}));
     let (storage, removed) = tokio::join!(storage(client, name), list_removed);
 
-    let mut removed = applications::unless_too_old(removed)?;
+    let mut removed = removed?;
     removed.retain(|volume| name.is_empty() || volume.name == name);
     Ok(Storage { removed, ..storage? })
 }

@@ -19,11 +19,6 @@ pub fn from_full_client<T>(message: T) -> Request<T> {
     request
 }
 
-/// Returns whether a request was made with [`from_full_client`].
-pub fn is_from_full_client<T>(request: &Request<T>) -> bool {
-    request.metadata().get(FULL_CLIENT_KEY).is_some_and(|value| value == "1")
-}
-
 /// Returns a request which tells the leader to keep the settings that it leaves out.
 pub fn from_limited_client<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
@@ -31,9 +26,10 @@ pub fn from_limited_client<T>(message: T) -> Request<T> {
     request
 }
 
-/// Returns whether a request does not say what its client can express.
-pub fn is_from_earlier_client<T>(request: &Request<T>) -> bool {
-    !request.metadata().contains_key(FULL_CLIENT_KEY)
+/// Returns whether a request was made with [`from_limited_client`]. A client that says nothing
+/// prints no warning about an amended update, so its omissions take effect.
+pub fn is_from_limited_client<T>(request: &Request<T>) -> bool {
+    request.metadata().get(FULL_CLIENT_KEY).is_some_and(|value| value == "0")
 }
 
 /// Adds as many consequences to a response as fit.
@@ -53,7 +49,7 @@ pub fn attach_consequences(metadata: &mut MetadataMap, sentences: &[String]) {
     }
 }
 
-/// Reads the consequences in a response. An earlier leader sends none.
+/// Reads the consequences in a response.
 pub fn consequences(metadata: &MetadataMap) -> Vec<String> {
     let bytes = metadata.get_bin(CONSEQUENCES_KEY).and_then(|value| value.to_bytes().ok());
     String::from_utf8_lossy(&bytes.unwrap_or_default()).lines().map(str::to_owned).collect()

@@ -1,7 +1,6 @@
 //! Error kinds that callers act on and that gRPC status codes do not distinguish.
 //!
-//! The kind is sent in the response metadata. The messages must not change, because released
-//! clients match on them.
+//! The kind is sent in the response metadata.
 
 use tonic::Status;
 use tonic::metadata::MetadataValue;
@@ -65,36 +64,24 @@ impl Refusal {
         status
     }
 
-    /// Returns the kind of an error from a manager of any version.
+    /// Returns the kind that `status` was marked with.
     pub fn of(status: &Status) -> Option<Self> {
-        match status.metadata().get(KEY) {
-            Some(name) => Self::ALL.into_iter().find(|kind| name == kind.name()),
-            None => crate::compat::refusal_from_message(status.code(), status.message()),
-        }
+        let name = status.metadata().get(KEY)?;
+        Self::ALL.into_iter().find(|kind| name == kind.name())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tonic::Code;
-
     use super::*;
 
     #[test]
-    fn metadata_takes_precedence_over_the_message() {
+    fn the_kind_survives_the_way_to_the_caller() {
         for kind in Refusal::ALL {
             let status = kind.mark(Status::aborted("read it again and repeat"));
             let answer = status.into_http::<()>();
             let arrived = Status::from_header_map(answer.headers()).unwrap();
             assert_eq!(Refusal::of(&arrived), Some(kind));
         }
-    }
-
-    #[test]
-    fn legacy_messages_match_only_with_their_status_code() {
-        let message = "node x was removed from the cluster; it has to join again with a token";
-        let of = |code| Refusal::of(&Status::new(code, message));
-        assert_eq!(of(Code::PermissionDenied), Some(Refusal::Removed));
-        assert_eq!(of(Code::InvalidArgument), None);
     }
 }

@@ -12,7 +12,6 @@ use node::Handle;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use types::Network;
-use types::compat::rejects_attachable;
 use wire::api;
 
 use crate::body::{self, Request, Response, uri};
@@ -97,17 +96,8 @@ pub(crate) async fn create(cx: &Context, mut request: Request) -> Result<Respons
         return Err(name_taken(&name));
     }
 
-    let mut warning = networks::drop_foreign_options(&mut spec);
-    let create_request = |spec| api::CreateNetworkRequest { spec: Some(spec) };
-    let mut created = control.create_network(create_request(spec.clone())).await;
-
-    // If the leader is too old for attachable networks, retry without that option. Many stack files
-    // set `attachable` without needing it.
-    if created.as_ref().is_err_and(|refusal| rejects_attachable(refusal.message())) {
-        spec.attachable = false;
-        warning = "Attachable is left out: the leader runs swarmd 0.1.0".to_owned();
-        created = control.create_network(create_request(spec)).await;
-    }
+    let warning = networks::drop_foreign_options(&mut spec);
+    let created = control.create_network(api::CreateNetworkRequest { spec: Some(spec) }).await;
 
     let refused = |status| ApiError::from_write(status, Some(format!("network with name {name}")));
     let id = created.map_err(refused)?.into_inner().network.map(|network| network.id);

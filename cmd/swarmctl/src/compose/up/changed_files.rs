@@ -191,7 +191,7 @@ impl Diff {
             let name = file.strip_prefix(&self.root).unwrap_or(file).display();
             let sections_in = |commit: &str| {
                 let text = git(&self.root, &["cat-file", "blob", &format!("{commit}:{name}")]);
-                project.build_sections(&String::from_utf8_lossy(&text.unwrap_or_default()))
+                project.build_sections(&text::decode_lossy(&text.unwrap_or_default()))
             };
 
             let before = sections_in(&self.baseline);

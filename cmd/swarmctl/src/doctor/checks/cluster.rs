@@ -87,11 +87,9 @@ fn check_quorum(evidence: &Evidence, status: &StatusResponse, report: &mut Docto
              out of date. Run this command on each of them."
                 .into(),
         );
-    } else if let Some(spare) = fault_tolerance(status)
-        && !missing.is_empty()
-    {
+    } else if !missing.is_empty() {
         let names = listed(&missing);
-        let spare = counted(spare, "more manager");
+        let spare = counted(fault_tolerance(status), "more manager");
         let problem = format!("no answer from {names}; the cluster can lose {spare}");
         recorder.warn(problem, "start that manager, or demote and replace it");
     } else if voters == 1 && evidence.survey.nodes.len() >= 3 {

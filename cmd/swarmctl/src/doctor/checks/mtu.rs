@@ -18,7 +18,7 @@ pub(super) fn evaluate(
     check_smaller_link(evidence, id, report);
 
     // The packets of a single node cross no link.
-    if let Some(link_mtu) = link_mtu(evidence, id, node)
+    if let Some(link_mtu) = link_mtu(evidence, id)
         && evidence.survey.nodes.len() > 1
     {
         check_networks(evidence, (name, link_mtu), node, report);
@@ -79,10 +79,9 @@ fn check_paths(evidence: &Evidence, name: &str, node: &Examination, report: &mut
 }
 
 /// Returns the MTU of a node's link.
-fn link_mtu(evidence: &Evidence, id: &str, node: &Examination) -> Option<u32> {
+fn link_mtu(evidence: &Evidence, id: &str) -> Option<u32> {
     let surveyed = evidence.survey.nodes.iter().find(|it| it.id == id)?;
-    let probed = crate::compat::probed_mtu(node);
-    Some(surveyed.link_mtu).filter(|mtu| *mtu > 0).or(probed)
+    Some(surveyed.link_mtu).filter(|mtu| *mtu > 0)
 }
 
 /// Reports the networks whose packets are too large for a node's link.

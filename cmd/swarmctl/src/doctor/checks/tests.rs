@@ -306,13 +306,6 @@ fn reports_networks_that_are_too_large_for_a_link_and_narrow_encrypted_paths() {
     });
     finds("", |e| with_network(e, 1400, 1450, false));
     finds("", |e| with_network(e, 1280, 1280, true));
-    finds("another node hang", |e| {
-        with_network(e, 1450, 0, false);
-        for node in e.examined.values_mut() {
-            node.version = "0.3.0".into();
-        }
-        node(e, "b").peers[0].large_bytes = 1450;
-    });
     finds("small packets reach b, but", |e| {
         let node = node(e, "a");
         node.encrypted_peers = std::mem::take(&mut node.peers);

@@ -7,7 +7,6 @@ use serde_json::Value;
 
 use super::Dialect;
 use super::restricted::Origin;
-use crate::compat;
 use crate::error::{ComposeError, Result};
 use crate::field::join;
 
@@ -154,9 +153,7 @@ impl Interpolator {
         let value = lookup(name).filter(|value| !has_colon || !value.is_empty());
 
         let operand = || match &rest[1..] {
-            text if self.dialect == Dialect::Stack && compat::is_literal(text, lookup) => {
-                Ok(text.into())
-            }
+            text if self.dialect == Dialect::Stack && is_literal(text, lookup) => Ok(text.into()),
             text => self.expand(text, path, lookup),
         };
         let invalid = || {
@@ -212,4 +209,15 @@ fn find_closing_brace(text: &str, dialect: Dialect) -> std::result::Result<usize
         Dialect::Stack => text.find('}'),
     };
     unbalanced.ok_or("the value has ${ without a closing brace")
+}
+
+/// Returns whether the default in a stack file's `${NAME:-default}` is used without expansion, as
+/// `docker stack` uses all of them. A default whose variables are all set is expanded.
+fn is_literal(default: &str, lookup: Lookup<'_>) -> bool {
+    let is_not_variable = |after: &str| match split_name(after) {
+        ("", rest) => rest.starts_with(|c: char| c.is_ascii_digit()),
+        (name, _) => lookup(name).is_none(),
+    };
+    let mut dollars = default.split("$$").flat_map(|part| part.split('$').skip(1));
+    !default.contains("${") && dollars.any(is_not_variable)
 }

@@ -44,7 +44,7 @@ pub enum Dialect {
     /// By the Compose Specification, as `docker compose` reads them.
     #[default]
     Compose,
-    /// As `docker stack` and release 0.2.0 read them.
+    /// As `docker stack` reads them.
     Stack,
 }
 

@@ -50,7 +50,7 @@ pub(super) struct Document {
 
 /// Reads all documents of the text of `file`.
 pub(super) fn documents(file: &str, text: &str, dialect: Dialect) -> Result<Vec<Document>> {
-    let mut text = text.trim_start_matches('\u{feff}').to_owned();
+    let mut text = text.to_owned();
     let mut indented = BTreeSet::new();
     let mut has_tabs = false;
     let mut reparsed_bytes = 0;

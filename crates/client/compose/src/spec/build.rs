@@ -54,8 +54,7 @@ pub(super) fn of(context: &Context<'_>, service: &Field<'_>) -> Result<Option<Bu
     match (service.text_of("platform")?.as_str(), &listed[..]) {
         ("", []) => {}
         ("", [only]) => build.add("platform", [only.text()?]),
-        // 0.6.0 did not read the items, so none of them is an error.
-        ("", _) => build.platforms = listed.iter().filter_map(|item| item.text().ok()).collect(),
+        ("", _) => build.platforms = listed.iter().map(Field::text).collect::<Result<_>>()?,
         (platform, _) => build.add("platform", [platform.to_owned()]),
     }
     Ok(Some(build))

@@ -101,7 +101,7 @@ impl File {
 
         // Any other file may mention such a value, for example as documentation.
         let is_value = kind == FileKind::Secret || !matches!(source, Source::File(_));
-        if is_value && ciphertext::is_in(context, &String::from_utf8_lossy(&data)) {
+        if is_value && ciphertext::is_in(context, &text::decode_lossy(&data)) {
             let why = format!("the value of {name} {}", ciphertext::CAUSE);
             return Err(ComposeError::invalid("", why).with_hint(ciphertext::HINT));
         }

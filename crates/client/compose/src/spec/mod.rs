@@ -238,7 +238,7 @@ impl Stack {
             ignored: notes.ignored,
             warnings,
         };
-        stack.place(&[], types::level::NEWEST)?;
+        stack.place(&[])?;
         Ok(stack)
     }
 }

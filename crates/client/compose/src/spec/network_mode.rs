@@ -43,7 +43,7 @@ impl Modes {
         for (name, service) in project.part("services").map()? {
             // A member in a profile that is not in use must not restrict its owner.
             let is_in_use = project.selection.selected.contains(name)
-                || (project.selection.enabled.contains(name) && project.deployed.can_share())
+                || project.selection.enabled.contains(name)
                 || project.deployed.is_member(&project.service_name(name));
             if is_in_use && let Ok(Some(owner)) = owner(project, name) {
                 modes.owners.insert(owner);

@@ -42,9 +42,11 @@ pub(super) fn scale(b: &mut Builder<'_>, field: &Field<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether `x-scale` is an autoscaling policy.
+/// Returns whether `x-scale` is an autoscaling policy. Other tools use that key too.
 pub(super) fn is_scale(b: &Builder<'_>, field: &Field<'_>) -> Result<bool> {
-    Ok(b.field.get("x-routes")?.is_some() || crate::compat::resembles_autoscaling(field.value))
+    let has = |key| field.value.get(key).is_some();
+    let resembles_policy = has("max") && (has("cpu") || has("requests"));
+    Ok(b.field.get("x-routes")?.is_some() || resembles_policy)
 }
 
 /// Converts a route or an autoscaling policy to the `key=value,…` syntax of its flag.

@@ -151,7 +151,7 @@ fn convert(dir: &Dir, mounts: &str, running: Option<&Stack>) -> Stack {
     dir.write("compose.yaml", mounting(mounts));
     let mut project = dir.load(&Options::default()).unwrap();
     let specs: Vec<_> = running.iter().map(|stack| &stack.services[0].spec).collect();
-    project.set_deployed(&specs, types::level::NEWEST);
+    project.set_deployed(&specs);
     Stack::of(&project, &dir.host()).unwrap()
 }
 
@@ -201,7 +201,7 @@ fn files_that_a_running_service_has_decrypted_stop_its_deploy_until_the_mount_de
     let Some(key) = new_key() else { return };
     for mode in [0o644, 0o600] {
         let dir = site(&key, mode);
-        // This is the spec that 0.6.0 made without the key.
+        // Stored by 0.6.0, which made this spec without the key.
         let old = convert(&dir, &site_with("read_only: true, x-decrypt: true"), None);
 
         for mounts in ["'./site:/www:ro'", "'./site:/srv:ro'", "'./site:/www'"] {

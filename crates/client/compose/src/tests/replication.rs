@@ -1,6 +1,5 @@
 //! `x-replicated`.
 
-use types::level::{GROWING_VOLUMES, NEWEST, REPLICATED_VOLUMES};
 use types::replication::Replication;
 
 use super::places::{load, mounts, stack};
@@ -110,20 +109,13 @@ volumes: {a: {x-replicated: 1G}, b: {x-replicated: 2G}}
 ";
 
 #[test]
-fn a_cluster_below_the_feature_level_is_refused() {
-    let refusal = stack(DATABASE).place(&[], REPLICATED_VOLUMES - 1);
-    let why = refusal.unwrap_err().to_string();
-    assert!(why.ends_with("x-replicated of volume shop_a needs feature level 4"));
-}
-
-#[test]
 fn a_volume_that_has_lost_its_key_keeps_its_labels() {
     for options in in_both_dialects() {
         let before = load(DATABASE, &options).unwrap();
         let mut after = load(&DATABASE.replace("x-replicated: 2G", ""), &options).unwrap();
         assert!(!after.keep_replicated("shop_a", Replication::Size(5 << 30)));
         assert!(after.keep_replicated("shop_b", Replication::Size(2 << 30)));
-        after.place(&[], NEWEST).unwrap();
+        after.place(&[]).unwrap();
         assert_eq!(after.services[0].spec, before.services[0].spec);
     }
 }
@@ -177,9 +169,7 @@ fn the_top_level_key_covers_named_volumes_project_directories_and_images() {
     let labelled = ["cache", "db", "web"].map(|name| format!("{name} swarmctl.replicated=true"));
     assert_eq!(coverage(&stack), labelled);
     assert_eq!(stack.warnings, [""; 0]);
-    assert!(stack.check_coverage(NEWEST).is_ok());
-    let early = stack.check_coverage(GROWING_VOLUMES - 1).unwrap_err();
-    assert!(early.to_string().ends_with("needs feature level 7"), "{early}");
+    assert!(stack.check_coverage().is_ok());
 }
 
 #[test]
@@ -203,7 +193,7 @@ fn a_postponed_key_leaves_the_mounts_as_they_are_without_it() {
 
     assert_eq!(mounts(&postponed), mounts(&stack(SHOP)));
     assert!(coverage(&postponed).contains(&"web swarmctl.replicated=postponed".to_owned()));
-    assert!(postponed.check_coverage(REPLICATED_VOLUMES).is_ok());
+    assert!(postponed.check_coverage().is_ok());
 }
 
 #[test]
@@ -215,7 +205,7 @@ fn removing_the_top_level_key_replaces_no_task() {
     for volume in ["shop_a", "shop_b"] {
         assert!(after.keep_replicated(volume, Replication::Auto));
     }
-    after.place(&[], NEWEST).unwrap();
+    after.place(&[]).unwrap();
 
     assert_eq!(after.services[0].spec, before.services[0].spec);
 }
@@ -253,7 +243,7 @@ volumes:
     assert!(coverage(&stack).contains(&"c swarmctl.replicated-except=confirmed".to_owned()));
     let [warning] = &stack.warnings[..] else { panic!("{:?}", stack.warnings) };
     assert!(warning.contains("does not cover volume outside, because it is external"), "{warning}");
-    assert!(stack.check_coverage(NEWEST).is_ok());
+    assert!(stack.check_coverage().is_ok());
 }
 
 #[test]
@@ -261,7 +251,7 @@ fn a_writable_host_path_is_refused_by_name_unless_it_is_excluded() {
     let check = |keys: &str| {
         let mount = format!("{{type: bind, source: /srv/photos, target: /photos, {keys}}}");
         let file = format!("x-replicated: true\nservices: {{web: {{IMAGE, volumes: [{mount}]}}}}");
-        stack(&file).check_coverage(NEWEST).map_err(|error| error.to_string())
+        stack(&file).check_coverage().map_err(|error| error.to_string())
     };
 
     assert!(check("").unwrap_err().contains("cannot cover the host path /srv/photos"));

@@ -21,7 +21,7 @@ fn convert_again(dir: &Dir, before: &Stack, volumes: &[&str]) -> Stack {
     dir.write("compose.yaml", format!("services:\n{}", services(volumes)));
     let mut project = dir.load(&Options::default()).unwrap();
     let specs: Vec<_> = before.services.iter().map(|s| &s.spec).collect();
-    project.set_deployed(&specs, types::level::NEWEST);
+    project.set_deployed(&specs);
     project.set_volumes(before.seeds.iter().map(|seed| seed.volume.clone()).collect());
     Stack::of(&project, &dir.host()).unwrap()
 }

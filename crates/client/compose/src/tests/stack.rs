@@ -36,8 +36,7 @@ struct Line {
     policies: Policies,
 }
 
-/// Asserts that a service's recorded flags produce its spec. Release 0.2.0 built specs from these
-/// flags, and an unchanged file must still give the same spec.
+/// Asserts that a service's recorded flags produce its spec.
 fn assert_flags_give_the_spec(service: &Service) {
     let line = Line::parse_from(&service.flags);
     let new = build::New {

@@ -80,6 +80,7 @@ const BOOKKEEPING: [&str; 6] = [
 const LABELS: &[(&str, &str)] = &[
     ("swarm.depends-on", "depends_on"),
     (types::backup::PROJECT_LABEL, "x-backup"),
+    (types::backup::EXCLUDE_LABEL, "x-backup"),
     ("swarm.volume.external", "external"),
     ("swarm.volume.replicated-with", "replicated-with"),
     ("swarm.update.stopped", "stopped"),

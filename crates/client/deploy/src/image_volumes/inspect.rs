@@ -6,7 +6,6 @@ use manager_client::{list, node_engine, out};
 use types::ContainerSpec;
 use types::container::Mount;
 use types::image_volume::{self, LABEL};
-use types::level::IMAGE_VOLUMES;
 use wire::api::list_tasks_request::Filters;
 use wire::api::{Service, Task, TaskState, Version};
 use wire::swarm::v1::EngineRequest;
@@ -138,8 +137,7 @@ pub async fn require_named_volumes(client: &Client, service: &Service) -> Result
         Some([AnonymousMount { target, .. }, ..]) => {
             return Err(CliError::Failed(format!(
                 "service {name} would lose its data in {target}, which is in a volume without a \
-                 name; nothing was changed\nhint: {}, which keeps that data from feature level \
-                 {IMAGE_VOLUMES} on",
+                 name; nothing was changed\nhint: {}, which keeps that data",
                 remedy(container)
             )));
         }

@@ -1,8 +1,8 @@
 //! Decides which platforms of `build.platforms` are built, and which of them must succeed.
 //!
-//! Release 0.6.0 built one platform of any list, so the files that it deployed may list platforms
-//! that their builder cannot build. A failure therefore stops a deploy only if it leaves no image
-//! for the platform that the nodes would choose, or takes nodes from a service.
+//! A file may list platforms that its builder cannot build. A failure therefore stops a deploy only
+//! if it leaves no image for the platform that the nodes would choose, or takes nodes from a
+//! service.
 
 use types::image::{PLATFORMS_MAX, is_stored};
 use types::node::Platform;

@@ -40,8 +40,7 @@ pub struct Lease<'a> {
     stack: &'a str,
     wait_max: Option<Duration>,
     token: u64,
-    /// The place that the leader has given, which is 0 with a leader of 0.5.0. `None` until the
-    /// leader has answered.
+    /// The place that the leader has given. `None` until it has answered.
     ticket: Cell<Option<u64>>,
     is_denied: Cell<bool>,
 }

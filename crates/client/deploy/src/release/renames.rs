@@ -11,12 +11,11 @@ use manager_client::wait::WaitArgs;
 use manager_client::{out, service};
 use types::container::{ContainerSpec, Mount};
 use types::image::{repository, short_name};
-use types::{ServiceMode, ServiceSpec, host_path, level};
+use types::{ServiceMode, ServiceSpec, host_path};
 
 use crate::identity::without_identity;
 use crate::plan::Plan;
 use crate::preserve::normalized;
-use crate::volumes::feature_level;
 
 /// The images whose servers never share a data directory, whatever their versions and settings.
 const DATABASES: [&str; 8] =
@@ -63,27 +62,6 @@ impl Plan {
             ));
         }
         Ok(())
-    }
-
-    /// Hands over the data of renamed services if the leader may be too old to do that. Such a
-    /// leader lets both services overlap, and its rollback leaves both running.
-    pub(crate) async fn rename_for_old_leader(
-        &mut self,
-        client: &Client,
-        wait: &WaitArgs,
-    ) -> Result<()> {
-        if self.renamed_orphans()?.is_empty() || feature_level(client).await? >= level::ADMISSION {
-            return Ok(());
-        }
-
-        if std::mem::take(&mut self.options.rolls_back) {
-            out::note(&format!(
-                "warning: this deploy is not rolled back if it fails: undoing the rename of a \
-                 service with data needs feature level {}",
-                level::ADMISSION
-            ));
-        }
-        self.remove_renamed(client, wait).await
     }
 
     /// Removes the pruned services that were renamed, and waits until their tasks have ended.

@@ -8,7 +8,7 @@ use manager_client::worst_case::WorstCase;
 /// gets one line, and one that has not gets none.
 pub(super) fn lines(before: Option<&WorstCase>, now: &WorstCase, is_release: bool) -> Vec<String> {
     let Some(verdict) = &now.verdict else {
-        // The leader runs an older version.
+        // The project is a preview or a drill.
         let is_news = now.is_notable && before != Some(now);
         return Vec::from_iter(is_news.then(|| escape::line(&now.line)));
     };

@@ -24,7 +24,6 @@ use seal::{Key, StreamSealer};
 use tokio::sync::mpsc;
 use tonic::Code;
 use types::image::{Blob, Sha256};
-use types::level::STORED_CONTENT;
 use types::seed::{BLOB_LABEL, Ticket, blob_label, parse_blob};
 use wire::swarm::v1::{BlobChunk, ImageBlob};
 
@@ -156,14 +155,6 @@ impl Plan {
 
     /// Plans to store a source unless the managers have it, and returns the name of its ticket.
     pub(super) async fn store(&mut self, client: Option<&Client>, seed: &Seed) -> Result<String> {
-        if self.level < STORED_CONTENT {
-            return Err(CliError::Failed(format!(
-                "{}: {} is too large for secrets and configs, so it needs feature level \
-                 {STORED_CONTENT}; nothing was changed\nhint: upgrade all managers",
-                seed.field, seed.shown
-            )));
-        }
-
         let checksum = checksum(seed).map_err(|why| unreadable(seed, why))?;
         if let Some(client) = client
             && let Some(ticket) = self.find_reusable_ticket(client, seed, checksum).await?

@@ -28,7 +28,7 @@ pub fn variable(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<S
 /// If a line is invalid. The error has the line number.
 pub fn file(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<Vec<String>> {
     let mut variables = Vec::new();
-    for (number, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+    for (number, line) in text.lines().enumerate() {
         let line = line.trim_start();
         if !line.is_empty() && !line.starts_with('#') {
             let read = variable(line, &lookup);

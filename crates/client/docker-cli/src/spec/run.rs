@@ -7,7 +7,7 @@ use types::Labels;
 use super::edit::Edit;
 use super::error::{Result, SpecError};
 use crate::flags::lists::{Edits, List};
-use crate::parse::{scalar, text};
+use crate::parse::{input, scalar};
 
 /// The values with one flag each. An empty value removes the option.
 #[derive(Debug, Clone, Default, Args)]
@@ -205,6 +205,5 @@ pub fn security(
 }
 
 fn read_file(path: &str) -> std::result::Result<String, String> {
-    let bytes = std::fs::File::open(path).and_then(text::read_bounded);
-    text::decode(&bytes.map_err(|error| error.to_string())?)
+    input::read_text(path).map_err(|error| error.to_string())
 }

@@ -23,14 +23,12 @@ pub struct Gaps {
     pub left_out: Vec<InnerVolume>,
     /// Why the snapshot, which may name more of them, could not be read.
     pub unread: Option<CliError>,
-    /// The image volumes beside the restored one that the leader is too old to describe.
-    pub undescribed: Vec<String>,
 }
 
 impl Gaps {
     fn of(mut left_out: Vec<InnerVolume>) -> Self {
         left_out.retain(|volume| volume.details.holds_files);
-        Self { left_out, unread: None, undescribed: Vec::new() }
+        Self { left_out, unread: None }
     }
 
     /// Returns a warning with a hint if the snapshot could not be read.
@@ -43,14 +41,7 @@ impl Gaps {
 
     /// Returns a warning with a hint for each known gap.
     pub fn warnings(&self) -> Vec<String> {
-        let undescribed = self.undescribed.iter().map(|name| {
-            format!(
-                "warning: volume {name} may hold a part of this data, and is not restored, \
-                 because the leader is too old to tell\nhint: restore it by its own name, or \
-                 upgrade the managers and restore again"
-            )
-        });
-        self.left_out.iter().map(warning).chain(undescribed).collect()
+        self.left_out.iter().map(warning).collect()
     }
 }
 
@@ -69,41 +60,11 @@ struct Listing {
 /// Fails if the snapshots of a known inner volume cannot be listed, or if the user must choose one.
 pub async fn add_to_restore(client: &Client, request: &mut StartOperationRequest) -> Result<Gaps> {
     let listed = list_volumes(client).await?;
-    let gaps = add_listed(client, request, &listed).await?;
-
-    let mut undescribed = undescribed_neighbors(&listed, &request.volume);
-    undescribed.retain(|name| !request.other_volumes.contains(name));
-    Ok(Gaps { undescribed, ..gaps })
-}
-
-/// Returns the image volumes of the services that mount a volume, if the leader has not described
-/// them. A leader of 0.5.0 describes none, so any of them may lie inside that mount.
-fn undescribed_neighbors(listed: &[LocalVolume], outer: &str) -> Vec<String> {
-    let namesakes = listed.iter().filter(|volume| volume.name == outer);
-    let services: Vec<_> = namesakes.flat_map(|volume| &volume.services).collect();
-
-    let is_neighbor = |volume: &&LocalVolume| {
-        let owner = image_volume::parse(&volume.name).map(|name| name.service);
-        let is_used = volume.locations.iter().any(|location| !location.slots.is_empty());
-        volume.name != outer
-            && volume.image_volume.is_none()
-            && is_used
-            && !volume.services.is_empty()
-            && services.iter().any(|service| Some(service.as_str()) == owner)
-    };
-    listed.iter().filter(is_neighbor).map(|volume| volume.name.clone()).collect()
-}
-
-async fn add_listed(
-    client: &Client,
-    request: &mut StartOperationRequest,
-    listed: &[LocalVolume],
-) -> Result<Gaps> {
-    let mut found = inside_copy(listed.to_vec(), &request.volume, request.slot);
+    let mut found = inside_copy(listed.clone(), &request.volume, request.slot);
     let is_in_place = request.new_name.is_empty();
     let can_join = |inner: &InnerVolume| inner.is_on_same_node && is_in_place;
     let needs_snapshot = found.iter().any(can_join);
-    if !needs_snapshot && is_in_use(listed, &request.volume) {
+    if !needs_snapshot && is_in_use(&listed, &request.volume) {
         return Ok(Gaps::of(found));
     }
 
@@ -113,7 +74,7 @@ async fn add_listed(
         // The node of the restore may be able to read a target that the managers cannot.
         Err(error) => return Ok(Gaps { unread: Some(error), ..Gaps::of(found) }),
     };
-    let mut forgotten = recorded(listed, request, &chosen);
+    let mut forgotten = recorded(&listed, request, &chosen);
     forgotten.retain(|inner| found.iter().all(|known| known.name != inner.name));
     found.extend(forgotten);
 
@@ -136,7 +97,7 @@ async fn add_listed(
 
     if !request.other_volumes.is_empty() && request.node_id.is_empty() {
         // An inner volume without a claim has no node of its own.
-        request.node_id = node_of_copy(listed, request).unwrap_or_default().to_owned();
+        request.node_id = node_of_copy(&listed, request).unwrap_or_default().to_owned();
     }
     // A backup that ends meanwhile must not change the choice.
     (request.snapshot, request.target) = (chosen.id, target);
@@ -280,21 +241,6 @@ mod tests {
         assert_eq!(joins(&[]), [true]);
         assert_eq!(joins(&[volume("data", "a", None), volume(&inner, "a", None)]), [true]);
         assert_eq!(joins(&[volume("data", "a", None), volume(&inner, "b", None)]), [false]);
-    }
-
-    #[test]
-    fn an_image_volume_that_an_older_leader_does_not_describe_is_named() {
-        let inner = image_volume::name("db", 1, "/data/pg");
-        let of_db = |volume| LocalVolume { services: vec!["db".to_owned()], ..volume };
-        let named = |outer: Option<&str>| {
-            let other = volume(&image_volume::name("web", 1, "/cache"), "a", None);
-            let listed =
-                [of_db(volume("data", "a", None)), of_db(volume(&inner, "a", outer)), other];
-            undescribed_neighbors(&listed, "data")
-        };
-
-        assert_eq!(named(None), std::slice::from_ref(&inner));
-        assert!(named(Some("data")).is_empty());
     }
 
     #[test]

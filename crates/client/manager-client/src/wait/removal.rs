@@ -7,7 +7,6 @@ use wire::swarm::v1::{RemovalProgress, WaitingReplacement, WatchRemovalRequest};
 
 use super::{Wait, WaitArgs};
 use crate::client::{Client, call, map_transport_error};
-use crate::compat;
 use crate::error::{CliError, Result};
 use crate::out::{self, human};
 
@@ -27,7 +26,7 @@ pub enum Tasks {
 
 impl Tasks {
     /// Returns the service IDs and the node IDs.
-    pub(crate) fn ids(&self) -> (Vec<String>, Vec<String>) {
+    fn ids(&self) -> (Vec<String>, Vec<String>) {
         match self {
             Self::OfServices(ids) => (ids.clone(), Vec::new()),
             Self::OnNodes(ids) => (Vec::new(), ids.clone()),
@@ -112,30 +111,17 @@ async fn until_gone(
     show: impl Fn(String),
     mut wait: Wait,
 ) -> Result<()> {
-    let shown = |error: CliError| {
-        if error.is_transient() {
-            show(error.to_string());
-        }
-        error
-    };
-
     loop {
         match follow(client, tasks, &show, &mut wait).await {
             Ok(Count::AllStopped) => return Ok(()),
             Ok(Count::SomeRemain) => wait.pause().await,
-            Ok(Count::Unsupported) => break,
-            Err(error) => wait.outlast(shown(error)).await?,
+            Err(error) => {
+                if error.is_transient() {
+                    show(error.to_string());
+                }
+                wait.outlast(error).await?;
+            }
         }
-    }
-
-    // A leader of 0.1.0 does not stream the counts.
-    loop {
-        let count = || async { compat::count_remaining(client, tasks).await.map_err(shown) };
-        let progress = wait.ask(count).await?;
-        if Remaining::of(&progress).report(&show) {
-            return Ok(());
-        }
-        wait.pause().await;
     }
 }
 
@@ -143,8 +129,6 @@ async fn until_gone(
 enum Count {
     AllStopped,
     SomeRemain,
-    /// The leader is too old to count these tasks.
-    Unsupported,
 }
 
 /// Shows the leader's progress stream until it ends or the tasks have stopped.
@@ -157,17 +141,11 @@ async fn follow(
     const ATTEMPT: &str = "wait for the tasks";
     let (service_ids, node_ids) = tasks.ids();
     let request = WatchRemovalRequest { service_ids, node_ids };
-    let mut updates = match call(ATTEMPT, client.cluster().watch_removal(request)).await {
-        Err(error) if error.is_unimplemented() => return Ok(Count::Unsupported),
-        updates => updates?,
-    };
+    let mut updates = call(ATTEMPT, client.cluster().watch_removal(request)).await?;
 
     let stream_error = |status| CliError::call(ATTEMPT, &map_transport_error(status));
     while let Some(progress) = updates.message().await.map_err(stream_error)? {
         wait.note_answer();
-        if matches!(tasks, Tasks::OnNodes(_)) && !progress.counts_nodes {
-            return Ok(Count::Unsupported);
-        }
         if Remaining::of(&progress).report(&show) {
             return Ok(Count::AllStopped);
         }

@@ -13,9 +13,9 @@ use super::power;
 use crate::config::Config;
 use crate::context::{self, Selection};
 use crate::enroll::{self, AddArgs, Common, InitArgs};
+use crate::failed;
 use crate::login::{Login, is_plain};
 use crate::restore::RestoreArgs;
-use crate::{cluster, failed};
 
 /// Flags of `machine create`.
 #[derive(Debug, clap::Args)]
@@ -160,9 +160,7 @@ async fn choose_cluster(
     }
 
     let client = selection.connect().await?;
-    if args.witness {
-        cluster::require_witnesses(&cluster::status(&client).await?)?;
-    }
+    client.check_level("add a machine").await?;
     for node in list::nodes(&client, Vec::new()).await? {
         if records.iter().any(|record| record.name == node.name() && record.id.is_none()) {
             let cause = format!("the cluster already has a node named {}", node.name());

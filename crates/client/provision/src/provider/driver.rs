@@ -229,7 +229,9 @@ fn command(record: &Record, operation: &str) -> Command {
     let mut command = match record.driver.as_str() {
         "hcloud" => built_in(HCLOUD, "swarmctl-driver-hcloud"),
         // Machines from before this driver was built in belong to the user's program of its name.
-        "qemu" if !is_in_path("swarmctl-driver-qemu") => built_in(QEMU, "swarmctl-driver-qemu"),
+        "qemu" if which::which("swarmctl-driver-qemu").is_err() => {
+            built_in(QEMU, "swarmctl-driver-qemu")
+        }
         path if path.contains('/') => Command::new(path),
         name => Command::new(format!("swarmctl-driver-{name}")),
     };
@@ -247,11 +249,6 @@ fn built_in(script: &str, name: &str) -> Command {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", script, name]);
     shell
-}
-
-fn is_in_path(program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
 }
 
 fn parse_description(output: &str) -> Result<Description, String> {

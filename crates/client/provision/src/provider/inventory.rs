@@ -1,12 +1,11 @@
 //! The records of created machines, one file for each.
-//!
-//! They are not in `contexts.json`, from which an older `swarmctl` would drop them.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
+use docker_cli::parse::input::read_text;
 use manager_client::error::{CliError, Result};
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +72,7 @@ pub(crate) fn load() -> Result<Vec<Record>> {
 }
 
 fn read(path: &Path) -> Result<Record> {
-    let parsed = fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+    let parsed = read_text(path).and_then(|text| Ok(serde_json::from_str(&text)?));
     parsed.map_err(|error| {
         let hint = "correct the file; if you delete it, the machine remains at its provider";
         failed(format!("cannot read {}: {error}", path.display()), hint)
@@ -132,16 +131,8 @@ impl Record {
 
     /// Writes the record durably.
     pub(crate) fn save(&self) -> Result<()> {
-        let write = || {
-            let path = path_of(&self.name, "json")?;
-            let dir = path.parent().unwrap_or(&path);
-            let mut file = tempfile::NamedTempFile::new_in(dir)?;
-            writeln!(file, "{}", serde_json::to_string_pretty(self)?)?;
-            file.as_file().sync_all()?;
-            file.persist(&path)?;
-            File::open(dir)?.sync_all()
-        };
-        write().map_err(cannot_write)
+        let path = path_of(&self.name, "json").map_err(cannot_write)?;
+        config::write_json(&path, self).map_err(cannot_write)
     }
 
     /// Deletes the record.

@@ -10,7 +10,7 @@ use crate::pages::Snapshot;
 use crate::pages::status::{self, Application};
 
 /// Adds the backups and the Git sources, and the variables and previews of `stack` unless that is
-/// empty. An older leader lacks some of these calls, and the page then omits their parts.
+/// empty. The page omits a part whose call fails.
 pub(super) async fn add(client: &Client, snapshot: &mut Snapshot, stack: &str) {
     let list_variables = async {
         if stack.is_empty() { Ok(Vec::new()) } else { variables::list(client, stack).await }
@@ -52,21 +52,13 @@ pub async fn application(client: &Client, stack: &str) -> Result<Application> {
 
     let mut worst_case = None;
     if known.status.has_quorum {
-        known.ingress = unless_too_old(ingress(client).await)?;
-        known.storage = Some(unless_too_old(storage(client, "").await)?);
-        known.git_sources = unless_too_old(git_sources(client, "").await)?;
+        known.ingress = ingress(client).await?;
+        known.storage = Some(storage(client, "").await?);
+        known.git_sources = git_sources(client, "").await?;
         worst_case = worst_case::of(client, stack).await;
     }
 
     let no_such = || CliError::NoSuch { kind: "project", wanted: stack.to_owned() };
     let application = status::of(&known, stack, &listed.problems).ok_or_else(no_such)?;
     Ok(Application { worst_case, ..application })
-}
-
-/// A leader that does not know a feature has none of its objects.
-pub(super) fn unless_too_old<T: Default>(answer: Result<T>) -> Result<T> {
-    match answer {
-        Err(error) if error.is_unimplemented() => Ok(T::default()),
-        answer => answer,
-    }
 }

@@ -21,7 +21,7 @@ pub(super) struct Preview<'a> {
     name: &'a str,
     record: Option<&'a pb::PreviewStatus>,
     attempt: Option<&'a pb::GitAttempt>,
-    /// The place of its branch in the source's queue, from feature level 7.
+    /// The place of its branch in the source's queue.
     branch: Option<&'a pb::GitBranchStatus>,
 }
 

@@ -1,6 +1,5 @@
 //! The stored variables of a stack. No page shows their values.
 
-use types::level::VARIABLES;
 use wire::swarm::v1 as pb;
 
 use super::Snapshot;
@@ -11,8 +10,7 @@ pub(super) fn table(snapshot: &Snapshot, stack: &str, kept: &[pb::Release]) -> O
     let account = &snapshot.account;
     let may_change = account.may_use("/stack/variable")
         && account.owns_stack(stack)
-        && snapshot.status.has_quorum
-        && snapshot.status.feature_level >= VARIABLES;
+        && snapshot.status.has_quorum;
     if snapshot.variables.is_empty() && !may_change {
         return None;
     }

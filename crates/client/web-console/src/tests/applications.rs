@@ -224,7 +224,6 @@ fn a_muted_problem_is_marked_and_comes_after_the_others() {
 #[test]
 fn only_those_who_deploy_a_stack_may_change_its_variables_and_sync_it() {
     let mut snapshot = working();
-    snapshot.status.feature_level = types::level::NEWEST;
     snapshot.variables.push(pb::StoredVariable { name: "DB_PASSWORD".into(), ..<_>::default() });
     snapshot.git_sources.push(pb::GitSource {
         stack: "shop".into(),

@@ -5,7 +5,6 @@
 //! volumes that only an image declares are unknown here, so a service label covers them.
 
 use types::host_path;
-use types::level::GROWING_VOLUMES;
 use types::replication::project::{Coverage, EXCEPT_LABEL, LABEL};
 use types::replication::{REPLICATED_LABEL, Replication};
 
@@ -43,7 +42,7 @@ pub(super) struct PlacedUse<'a> {
     pub is_spread: bool,
 }
 
-/// Reads the top-level key. Any value that releases have ignored is still no error.
+/// Reads the top-level key. A value that is not a Boolean gets only a warning.
 pub(in crate::spec) fn of_project(context: &Context<'_>) -> Result<Option<Coverage>> {
     let top = Field::at("", &context.project.model);
 
@@ -131,7 +130,7 @@ impl Stack {
     pub fn postpone_replication(&mut self) -> Result<()> {
         if self.replicates_all() {
             self.defaults.coverage = Some(Coverage::Postponed);
-            self.place(&[], types::level::NEWEST)?;
+            self.place(&[])?;
         }
         Ok(())
     }
@@ -139,16 +138,10 @@ impl Stack {
     /// Checks that the top-level `x-replicated` can do what it says.
     ///
     /// # Errors
-    /// If the feature level is too low, or a selected service writes to a host path.
-    pub fn check_coverage(&self, level: u32) -> Result<()> {
+    /// If a selected service writes to a host path.
+    pub fn check_coverage(&self) -> Result<()> {
         if !self.replicates_all() {
             return Ok(());
-        }
-        if level < GROWING_VOLUMES {
-            let why = format!("at the top level, the key needs feature level {GROWING_VOLUMES}");
-            return Err(
-                ComposeError::invalid("x-replicated", why).with_hint("upgrade all managers")
-            );
         }
 
         let mut places = self.services.iter().flat_map(|service| &service.places);

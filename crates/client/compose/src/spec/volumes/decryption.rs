@@ -87,7 +87,9 @@ impl Handling {
 }
 
 /// Notes a mount of a directory that does not say what becomes of files that the running service
-/// has in plain text. 0.6.0 has decrypted every file of a small directory.
+/// has in plain text.
+///
+/// Stored by 0.6.0, which decrypted every file of a small directory.
 pub(super) fn note_if_undecided(builder: &Builder<'_>, bind: &Bind<'_>) -> Result<()> {
     let context = builder.context;
     let project = context.project;

@@ -1,9 +1,9 @@
 //! What a cluster already runs of a project, where that decides the form of a bind mount or a
 //! network mode.
 //!
-//! A deploy must not give a running service other data than it has. Earlier releases copied a
-//! file even from a directory that a service writes to, and took every absolute path for a path
-//! of the node.
+//! A deploy must not give a running service other data than it has. A deployed service may
+//! have a copy of a file from a directory that a service writes to, or a path of the node that lies
+//! inside the project.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -57,20 +57,12 @@ pub(crate) struct Deployed {
     unlabelled: BTreeMap<String, PathsByTarget>,
     /// The services that have joined another's network namespace.
     members: BTreeSet<String>,
-    /// Whether the feature level predates shared network namespaces.
-    shares_no_networks: bool,
-    /// Whether the feature level predates mounts of a file in a written directory.
-    copies_all_files: bool,
 }
 
 impl Project {
-    /// Tells the conversion which services of the project the cluster has, and its feature level.
-    pub fn set_deployed(&mut self, services: &[&ServiceSpec], level: u32) {
-        let mut deployed = Deployed {
-            copies_all_files: level < types::level::STORED_CONTENT,
-            shares_no_networks: level < types::level::SHARED_NETWORKS,
-            ..Deployed::default()
-        };
+    /// Tells the conversion which services of the project the cluster has.
+    pub fn set_deployed(&mut self, services: &[&ServiceSpec]) {
+        let mut deployed = Deployed::default();
         for spec in services {
             let Some(container) = container_of(spec) else {
                 continue;
@@ -251,11 +243,6 @@ impl Deployed {
         self.lasting_copies.contains(name) && !self.mounts_volume(name)
     }
 
-    /// Whether the cluster lets services share a network namespace.
-    pub(crate) fn can_share(&self) -> bool {
-        !self.shares_no_networks
-    }
-
     /// Whether the service with this name in the cluster is in another's network namespace.
     pub(crate) fn is_member(&self, service: &str) -> bool {
         self.members.contains(service)
@@ -273,6 +260,6 @@ impl Deployed {
     /// Whether the file with this name in the cluster stays a read-only copy, even in a directory
     /// that a service writes to.
     pub(super) fn copies(&self, name: &str) -> bool {
-        self.copies_all_files || self.files.contains(name)
+        self.files.contains(name)
     }
 }

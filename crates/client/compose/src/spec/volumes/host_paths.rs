@@ -9,7 +9,6 @@ use types::host_path::{self, LABEL};
 
 use super::deployed::Deployed;
 use super::mounts::Pairs;
-use crate::compat;
 
 /// Returns the volume mount that stands for a bind mount, whether that is writable or not. Returns
 /// `None` for a socket, a device or a system path, and for anything but a valid bind mount.
@@ -21,7 +20,10 @@ pub(in crate::spec) fn as_volume(bind: &Pairs, deployed: &Deployed) -> Option<Pa
         return None;
     }
 
-    if !compat::was_pinned_in_run(deployed, path) && !holds_data(path) {
+    // Stored by 0.4.0, which pinned paths in `/run`. One that has a volume stays pinned.
+    let is_pinned_in_run =
+        host_path::contains("/run", path) && deployed.has_volume(&host_path::volume_name(path));
+    if !is_pinned_in_run && !holds_data(path) {
         return None;
     }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use types::claim::{Copies, EXTERNAL_LABEL, PIN_LABEL};
-use types::level::{GROWING_VOLUMES, REPLICATED_VOLUMES};
 use types::replication::{REPLICATED_LABEL, Replication};
 
 use super::places::Use;
@@ -22,7 +21,7 @@ pub(super) fn pair(replication: Replication) -> (&'static str, String) {
 }
 
 /// Refuses the first mount whose volume cannot be replicated as its own key asks.
-pub(super) fn check(uses: &[Use<'_>], level: u32) -> Result<()> {
+pub(super) fn check(uses: &[Use<'_>]) -> Result<()> {
     for usage in uses {
         let mount = usage.mount();
         let Some(wanted) = usage.declared.settings.replicated.or(mount.replication()) else {
@@ -50,12 +49,6 @@ pub(super) fn check(uses: &[Use<'_>], level: u32) -> Result<()> {
         if let Some((cause, hint)) = found {
             let why = format!("volume {volume} has x-replicated, but {cause}");
             return Err(refusal(why).with_hint(hint));
-        }
-
-        let needed = if wanted == Replication::Auto { GROWING_VOLUMES } else { REPLICATED_VOLUMES };
-        if level < needed {
-            let why = format!("x-replicated of volume {volume} needs feature level {needed}");
-            return Err(refusal(why).with_hint("upgrade all managers"));
         }
     }
     Ok(())

@@ -1,30 +1,16 @@
-//! Fallbacks for older leaders, and for the services that older releases have deployed.
+//! Keeps a deploy from replacing tasks whose spec has the form of an earlier release.
+//!
+//! The file is unchanged in each case, so a restart, of a database for example, would gain nothing.
 
 use compose::{EXTERNAL_LABEL, STACK_LABEL};
-use manager_client::client::Client;
-use manager_client::error::Result;
-use manager_client::{network, out};
-use types::compat::rejects_attachable;
 use types::naming::RESOLVE_STARTING_LABEL;
-use wire::api::{Mount, NetworkSpec, ServiceSpec, TaskSpec};
+use wire::api::{Mount, ServiceSpec, TaskSpec};
 
-use crate::preserve::normalized;
+use super::normalized;
 
-/// Creates a network, but not as attachable if the leader is too old for that: many stack files ask
-/// for it and never use it.
-pub(crate) async fn create_network(client: &Client, mut spec: NetworkSpec) -> Result<String> {
-    match network::create(client, spec.clone()).await {
-        Err(refusal) if rejects_attachable(&refusal.to_string()) => {
-            out::note("attachable is left out: the leader runs swarmd 0.1.0");
-            spec.attachable = false;
-            network::create(client, spec).await
-        }
-        made => made,
-    }
-}
-
-/// Keeps the log driver that release 0.1.0 stored for options without one, so that the same file
-/// replaces no task.
+/// Keeps the log driver of a service whose file has only log options.
+///
+/// Stored by 0.1.0, which named the driver then.
 pub(crate) fn keep_implied_log_driver(old: &TaskSpec, new: &mut TaskSpec) {
     if let (Some(old), Some(new)) = (&old.log_driver, &mut new.log_driver)
         && new.name.is_empty()
