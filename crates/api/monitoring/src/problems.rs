@@ -11,6 +11,7 @@ use control::volume::setbacks::{WENT_BACKWARDS, is_setback};
 use leadership::member::Member;
 use types::backup_failure::FailureCause;
 use types::data_path::TrafficEncryption;
+use types::message::NEEDS_UPGRADE;
 use types::replication::ReplicationState;
 use types::service::{CanaryPhase, UpdateState};
 use types::{NodeId, NodeState, Service, Timestamp};
@@ -126,7 +127,12 @@ fn of_nodes(state: &State) -> Vec<Problem> {
         let name = state.node_name(node.id);
         let mut add =
             |kind, text: String| problems.push(problem(kind, false, ("node", &name), &text));
-        if node.status.state == NodeState::Down {
+        if node.status.message.starts_with(NEEDS_UPGRADE) {
+            let is_down = node.status.state == NodeState::Down;
+            let kind = if is_down { "node-down" } else { "node-outdated" };
+            let hint = &node.status.message;
+            add(kind, format!("node {name} gets no tasks and no changes\nhint: {hint}"));
+        } else if node.status.state == NodeState::Down {
             let hint = unreachable_node_hint(state, node.id);
             let why = match node.status.message.as_str() {
                 REFUSED_AS_EXPIRED => format!(": {REFUSED_AS_EXPIRED}"),
@@ -385,6 +391,20 @@ mod tests {
     use types::{ServiceId, ServiceSpec};
 
     use super::*;
+
+    #[test]
+    fn a_node_that_must_be_upgraded_is_a_problem_that_says_so() {
+        for (node_state, kind) in
+            [(NodeState::Disconnected, "node-outdated"), (NodeState::Down, "node-down")]
+        {
+            let mut node = types::Node::new(NodeId::MIN, types::NodeSpec::default());
+            node.status.state = node_state;
+            node.status.message = NEEDS_UPGRADE.to_owned();
+
+            let problems = of_nodes(&test_state::state_with(Timestamp::ZERO, [node.into()]));
+            assert_eq!((&*problems[0].kind, &*problems[0].hint), (kind, NEEDS_UPGRADE));
+        }
+    }
 
     #[test]
     fn the_time_in_which_a_canary_waits_does_not_make_its_update_stuck() {

@@ -58,6 +58,10 @@ pub const STOCK_AGENT_RECONNECT: Duration = Duration::from_secs(6);
 /// another dead manager (5 s). [`crate::Input::Silent`] shortens the wait.
 pub const NEW_LEADER_GRACE: Duration = Duration::from_secs(15);
 
+/// How long an agent that must be upgraded counts as alive after its last call. It pauses for up to
+/// 8 s between calls, and may try several dead managers in turn, for 5 s each.
+pub const OUTDATED_AGENT_GRACE: Duration = Duration::from_secs(60);
+
 /// The number of heartbeats that prove a machine alive after a second machine tried to register as
 /// its node. A single heartbeat is not enough: it may have been in transit when the machine died.
 pub const HEARTBEATS_AS_PROOF: u64 = 2;

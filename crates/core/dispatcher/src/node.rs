@@ -7,7 +7,7 @@
 //! ```
 //!
 //! From each of these, a missed deadline leads to `Lost` (DOWN). A node that registers again
-//! becomes `Present`.
+//! becomes `Present`, or `Outdated` (DISCONNECTED) if its agent is too old for a session.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -47,6 +47,11 @@ pub(crate) enum Presence {
         since: Timestamp,
         /// The machine of its last session, if this leader saw that.
         machine: Option<u64>,
+    },
+    /// Its agent is too old for a session, but keeps calling, so its tasks still run.
+    Outdated {
+        /// The request to upgrade, which becomes the node's status message.
+        message: String,
     },
     /// The node missed its heartbeats, cannot run tasks or has left the cluster.
     Lost {
@@ -162,6 +167,7 @@ impl Entry {
             }
             Presence::Awaited => (NodeState::Unknown, LEADER_CHANGED),
             Presence::Away { .. } => (NodeState::Disconnected, AWAY),
+            Presence::Outdated { message } => (NodeState::Disconnected, message.as_str()),
             Presence::Lost { message, .. } => (NodeState::Down, message.as_ref()),
             Presence::Present(session) => return Some(session.desired_record()),
         };

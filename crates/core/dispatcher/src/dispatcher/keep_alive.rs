@@ -29,7 +29,7 @@ impl Dispatcher {
             Some(Presence::Present(session)) if session.streams().next().is_some() => {
                 return Err(CallError::StaleSession);
             }
-            Some(Presence::Present(_) | Presence::Awaited) => None,
+            Some(Presence::Present(_) | Presence::Awaited | Presence::Outdated { .. }) => None,
             Some(Presence::Away { since, .. }) => Some(*since),
             // The node is already down or unknown, so it is too late to keep its tasks.
             Some(Presence::Absent | Presence::Lost { .. }) | None => {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use cluster_state::State;
 use types::node::NodeDescription;
-use types::{Entropy, NodeId, NodeRole, Timestamp};
+use types::{Availability, Entropy, NodeId, NodeRole, Timestamp};
 
 use super::{Context, Dispatcher, heartbeat_period, heartbeat_timeout};
 use crate::assignments::AssignmentSet;
@@ -46,8 +46,7 @@ impl Dispatcher {
         }
 
         if let Some(request) = open.description.as_deref().and_then(previous::upgrade_request) {
-            let error = CallError::NeedsUpgrade(request.clone());
-            return self.mark_unusable(&open, request, error, cx);
+            return self.refuse_outdated(&open, request, cx);
         }
         if let Some(problem) = executor_problem(&open) {
             return self.mark_unusable(&open, problem, CallError::CannotRun, cx);
@@ -100,6 +99,29 @@ impl Dispatcher {
 
         let timeout = heartbeat_timeout(heartbeat_period(cx.view));
         self.heartbeats.set(node, cx.listened.plus(timeout));
+        self.reconcile_node(node, cx);
+    }
+
+    /// Refuses an agent that is too old. Its call shows that its machine is up, so the node keeps
+    /// its tasks as during a restart of its daemon. Replacing them would run each of them twice.
+    fn refuse_outdated(&mut self, open: &OpenSession, request: String, cx: Context<'_>) {
+        let OpenSession { node, stream, .. } = *open;
+        let error = CallError::NeedsUpgrade(request.clone());
+
+        // The tasks of a node that is down may have successors already. A drain could never end,
+        // because the agent hears of no stop.
+        let presence = self.nodes.get(&node).map(|entry| &entry.presence);
+        let is_down = matches!(presence, None | Some(Presence::Absent | Presence::Lost { .. }));
+        let availability = cx.view.nodes().get(node).map(|record| record.effective_availability());
+        if is_down || availability == Some(Availability::Drain) {
+            return self.mark_unusable(open, request, error, cx);
+        }
+
+        self.end_session(node, &error);
+        self.set_presence(node, Presence::Outdated { message: request });
+        self.heartbeats.set(node, cx.listened.plus(limits::OUTDATED_AGENT_GRACE));
+
+        self.close_stream(stream, error);
         self.reconcile_node(node, cx);
     }
 
