@@ -15,7 +15,6 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use atomic_write_file::AtomicWriteFile;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use types::TaskId;
@@ -230,14 +229,16 @@ impl TaskDir {
         }
     }
 
+    /// Returns the temporary name of a file. It is predictable, so that tests can fill its disk.
     fn scratch(&self, name: &str) -> PathBuf {
         self.path.join(format!(".{name}.{}", std::process::id()))
     }
 
     fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
-        let mut file = AtomicWriteFile::open(self.path.join(name))?;
-        file.write_all(&serde_json::to_vec(value)?)?;
-        file.commit()
+        let scratch = self.scratch(name);
+        write_synced(&scratch, value)?;
+        fs::rename(scratch, self.path.join(name))?;
+        fs::File::open(&self.path)?.sync_all()
     }
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
