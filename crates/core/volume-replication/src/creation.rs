@@ -18,7 +18,7 @@ use types::{Entropy, Inventory, Meta, NodeId, SecretBytes, Timestamp};
 use volume_claims::{FIRST_COPY, Group, ImageData};
 
 use crate::demand::{self, Demand, Demands};
-use crate::growth::{can_grow, growth_obstacle, plan_growing_group};
+use crate::growth::plan_growing_group;
 use crate::placement::{choose_pair, node_with_data};
 use crate::{Refusal, quota};
 
@@ -68,32 +68,28 @@ pub(crate) fn choose_target<'a>(
         return Err(Refusal::new(cause, "let fewer volumes share a service"));
     }
 
-    let grows = joining.values().any(|member| member.grows);
     if let Some(group) = existing {
         if node_with_data(view, &colocated)?.is_some_and(|node| node != group.spec.primary) {
             let primary = view.node_name(group.spec.primary);
             let cause = format!("its data is not on node {primary}, with that of its group");
             return Err(Refusal::new(cause, "move the volumes to one node first"));
         }
-        if view.is_node_lost(group.spec.primary) && can_grow(view, group.spec.primary) {
+        if view.is_node_lost(group.spec.primary) {
             let cause = format!("node {} is down", view.node_name(group.spec.primary));
             return Err(Refusal::new(cause, "bring that node back, or recover it"));
         }
-        if grows && let Some(refusal) = growth_obstacle(view, group) {
-            return Err(refusal);
-        }
-        choose_stage(view, group.spec.primary, Some(&group.spec), &mut joining);
+        choose_stage(view, Some(&group.spec), &mut joining);
         return Ok(Join { target: Target::Existing(group), volumes: joining });
     }
 
     let size = joining.values().map(|member| member.size).sum();
-    let plan = if grows {
+    let plan = if joining.values().any(|member| member.grows) {
         let quota = quota::remainder(view, joining.keys());
         plan_growing_group(view, &colocated, size, quota)?
     } else {
         GroupPlan { nodes: choose_pair(view, &colocated, size)?, size }
     };
-    choose_stage(view, plan.nodes[0], None, &mut joining);
+    choose_stage(view, None, &mut joining);
 
     let index = free_index(view).ok_or_else(|| {
         let cause = format!("the cluster has {GROUPS_MAX} groups of replicated volumes");
@@ -103,12 +99,7 @@ pub(crate) fn choose_target<'a>(
 }
 
 /// Lets the volumes that join be copied while their tasks run, if that shortens the pause.
-fn choose_stage(
-    view: &State,
-    primary: NodeId,
-    group: Option<&GroupSpec>,
-    joining: &mut BTreeMap<String, Member>,
-) {
+fn choose_stage(view: &State, group: Option<&GroupSpec>, joining: &mut BTreeMap<String, Member>) {
     let has_stage =
         |stage| group.is_some_and(|spec| spec.volumes.values().any(|member| member.stage == stage));
     let are_tasks_stopping = has_stage(MemberStage::Joining) || has_stage(MemberStage::Importing);
@@ -120,7 +111,7 @@ fn choose_stage(
     };
     let is_urgent = !has_stage(MemberStage::Precopying) && joining.keys().all(is_unused);
 
-    if can_grow(view, primary) && !are_tasks_stopping && !is_urgent {
+    if !are_tasks_stopping && !is_urgent {
         joining.values_mut().for_each(|member| member.stage = MemberStage::Precopying);
     }
 }

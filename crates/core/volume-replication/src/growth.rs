@@ -26,34 +26,16 @@ pub(crate) const START_MIN: u64 = 256 * MIB;
 /// The smallest growth. DRBD can hang if the standby fails as one begins, so they should be few.
 const STEP_MIN: u64 = 64 * MIB;
 
-pub(crate) const TOO_OLD: &str = "it needs swarmd 0.7.0 or later for a volume without a size, or \
-                                  has not reported since the feature level rose";
-
 const QUOTA_HINT: &str = "ask an admin for a larger --quota-replicated";
 
-/// Whether a node measures its groups, and copies a volume while its tasks run.
-pub(crate) fn can_grow(view: &State, node: NodeId) -> bool {
-    room(view, node).is_some()
-}
-
 /// The space that a node can give to groups without taking the last fifth of its disk.
-pub(crate) fn room(view: &State, node: NodeId) -> Option<u64> {
-    let reported = view.replication_report(node)?.room_bytes?;
-    Some(reported.saturating_sub(promised_bytes(view, node)))
+pub(crate) fn room(view: &State, node: NodeId) -> u64 {
+    let reported = view.replication_report(node).and_then(|report| report.room_bytes);
+    reported.unwrap_or(0).saturating_sub(promised_bytes(view, node))
 }
 
 fn nodes_of(group: &ReplicationGroup) -> impl Iterator<Item = NodeId> {
     [group.spec.primary].into_iter().chain(group.spec.standby)
-}
-
-/// Why an existing group cannot take a volume without a stated size.
-pub fn growth_obstacle(view: &State, group: &ReplicationGroup) -> Option<Refusal> {
-    let mut nodes = nodes_of(group).filter(|node| view.nodes().contains(*node));
-    let name = view.node_name(nodes.find(|node| !can_grow(view, *node))?);
-    Some(Refusal::new(
-        format!("node {name} has a copy, but {TOO_OLD}"),
-        "upgrade that node, or give the volume a size",
-    ))
 }
 
 /// Chooses the nodes and the size of a new group that grows. `stated` is the sum of the sizes that
@@ -77,7 +59,7 @@ pub fn plan_growing_group(
         with_room(2 * START).or_else(|_| with_room(START / 2)).or_else(|_| with_room(START_MIN))?;
 
     // The other half is left for the other groups of a project.
-    let available = nodes.iter().filter_map(|node| room(view, *node)).fold(quota, u64::min);
+    let available = nodes.iter().map(|node| room(view, *node)).fold(quota, u64::min);
     let start = (available.saturating_sub(stated) / 2).clamp(START_MIN, START);
     Ok(GroupPlan { nodes, size: stated + start / MIB * MIB })
 }
@@ -154,8 +136,7 @@ fn limit(view: &State, group: &ReplicationGroup) -> Limit {
     let size = group.spec.size;
     let beyond = |room: u64, cause| Limit { size: size.saturating_add(room), cause };
 
-    let disks =
-        nodes_of(group).map(|node| beyond(room(view, node).unwrap_or(0), LimitCause::Disk(node)));
+    let disks = nodes_of(group).map(|node| beyond(room(view, node), LimitCause::Disk(node)));
     let quota = beyond(quota::remainder(view, group.spec.volumes.keys()), LimitCause::Quota);
     let largest = Limit { size: SIZE_MAX, cause: LimitCause::SizeMax };
     disks.chain([quota]).fold(
@@ -238,14 +219,13 @@ fn explain_limit(view: &State, group: &ReplicationGroup, shortage: &Shortage) ->
     }
 
     Some(match cause {
-        LimitCause::Disk(node) if can_grow(view, node) => {
+        LimitCause::Disk(node) => {
             let name = view.node_name(node);
             Refusal::new(
                 format!("that would leave less than a fifth of the disk of node {name} free"),
                 format!("free space on node {name}, or enlarge its disk"),
             )
         }
-        LimitCause::Disk(_) => return growth_obstacle(view, group),
         LimitCause::Quota => Refusal::new("its stack has used up its quota", QUOTA_HINT),
         LimitCause::SizeMax => Refusal::new("4T is the largest size", "delete files"),
     })

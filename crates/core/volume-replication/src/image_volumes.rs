@@ -15,7 +15,6 @@ use types::{ServiceSpec, Task, TaskState};
 use volume_claims::{FIRST_COPY, ImageData, VolumeUse};
 
 use crate::commit::active_users;
-use crate::growth::can_grow;
 
 /// Returns what its service asks for an image volume. `siblings` are all volumes of its task.
 pub(crate) fn demand(
@@ -40,10 +39,7 @@ pub(crate) fn demand(
     if inherited == Replication::Off {
         return None;
     }
-    if inherited == Replication::Auto {
-        return Some(inherited);
-    }
-    if Coverage::of(data.spec) == Some(Coverage::On) && can_grow(view, claim.node) {
+    if inherited == Replication::Auto || Coverage::of(data.spec) == Some(Coverage::On) {
         return Some(inherited);
     }
     let outer_mount = data.outer?;

@@ -37,7 +37,7 @@ mod timer;
 
 pub use conversion::{Conversion, conversion_of, delays_first_start, single_copy};
 pub use creation::{GroupPlan, creation_obstacle};
-pub use growth::{growth_obstacle, plan_growing_group};
+pub use growth::plan_growing_group;
 pub use keeper::ReplicationKeeper;
 pub use nodes::{orders, report};
 pub use placement::{choose_pair, failover_obstacle, lacks_space};

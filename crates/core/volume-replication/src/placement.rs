@@ -7,8 +7,7 @@ use types::replication::{GroupPhase, GroupSpec, MemberStage, ReplicationGroup};
 use types::{Availability, Node, NodeId};
 use volume_claims::{FIRST_COPY, Group, ImageData};
 
-use crate::Refusal;
-use crate::growth::{self, TOO_OLD};
+use crate::{Refusal, growth};
 
 /// Maximum number of nodes that a refusal names.
 const NAMED_MAX: usize = 3;
@@ -40,9 +39,7 @@ impl Need {
         }
 
         let needed = self.room?;
-        let Some(room) = growth::room(view, node) else {
-            return Some(TOO_OLD.to_owned());
-        };
+        let room = growth::room(view, node);
         if room < needed {
             let (room, needed) = (room >> 20, needed >> 20);
             return Some(format!(

@@ -1,7 +1,7 @@
 //! The size of groups whose volumes state none.
 
 use super::*;
-use crate::{creation_obstacle, growth_obstacle, quota};
+use crate::{creation_obstacle, quota};
 
 /// Returns a paired group of 5 GiB on the nodes 1 and 2.
 fn growing() -> (World, TaskId) {
@@ -128,7 +128,7 @@ fn space_that_is_promised_to_a_group_is_not_given_to_another() {
 
     use_space(&mut world, 4_000);
 
-    assert_eq!(crate::growth::room(&world.state, node_id(2)), Some(GIB));
+    assert_eq!(crate::growth::room(&world.state, node_id(2)), GIB);
 }
 
 #[test]
@@ -174,36 +174,6 @@ fn a_quota_limits_the_start_and_the_growth() {
 }
 
 #[test]
-fn a_node_of_0_6_0_gets_no_copy_of_a_group_that_grows() {
-    let mut world = three_nodes();
-    set_room(&mut world, 1, 100 * GIB);
-    assert_has(&obstacle(&mut world), "node n2: it needs swarmd 0.7.0 or later");
-
-    set_room(&mut world, 3, 100 * GIB);
-    let (mut world, _) = pair(world, "true");
-    assert_eq!(roles(&world), ["n1", "n3"]);
-    assert_eq!(growth_obstacle(&world.state, &group(&world)), None);
-
-    set_node(&mut world, 3, NodeState::Down);
-    report_copy(&mut world, 1, lose_peer);
-    follow_orders(&mut world);
-    wait(&mut world, 11 * MINUTE);
-    assert_eq!(roles(&world), ["n1", "n3"]);
-}
-
-#[test]
-fn a_volume_without_a_size_does_not_join_a_group_on_nodes_of_0_6_0() {
-    let (mut world, _) = paired();
-    world.deploy(database("1G").with_mount(replicated("wal", "true")));
-
-    settle(&mut world);
-
-    assert_eq!(group(&world).spec.volumes.len(), 1);
-    let refusal = creation_obstacle(&world.state, "wal").unwrap();
-    assert_has(&refusal.cause, "node n1 has a copy, but it needs swarmd 0.7.0");
-}
-
-#[test]
 fn both_copies_of_a_group_that_grows_have_one_architecture() {
     let mut world = nodes_with_room(100 * GIB);
     for (node, architecture) in [(1, "arm64"), (2, "amd64"), (3, "amd64")] {
@@ -215,5 +185,5 @@ fn both_copies_of_a_group_that_grows_have_one_architecture() {
     world.edit_inventory(1, |inventory| inventory.local.extend(["data".to_owned()]));
     assert_has(&obstacle(&mut world), "its architecture is amd64, and that of the data is arm64");
     world.deploy(database("1G"));
-    assert_eq!(creation_obstacle(&world.state, "data"), None, "as in earlier releases");
+    assert_eq!(creation_obstacle(&world.state, "data"), None, "a volume with a size may differ");
 }

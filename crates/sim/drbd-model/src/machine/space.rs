@@ -50,7 +50,13 @@ impl Replica {
 
     /// Notes the size that a local volume needs, and counts it as copied if it fits.
     pub(super) fn precopy(&mut self, name: &str, engine: &Engine) {
-        let writes = engine.volumes.get(name).map_or(0, |volume| volume.writes.len());
+        // The volumes that are already copied take their space too.
+        let copied = engine
+            .volumes
+            .iter()
+            .filter(|(other, _)| *other == name || self.daemon.precopied.contains(*other));
+        let writes: usize = copied.map(|(_, volume)| volume.writes.len()).sum();
+
         self.daemon.needed_bytes = self.used_bytes() + writes as u64 * self.write_bytes;
         if self.daemon.needed_bytes <= self.record.file_system_size {
             self.daemon.precopied.insert(name.to_owned());

@@ -158,9 +158,6 @@ fn check_cluster(state: &State, task: &Task, volumes: &[VolumeUse<'_>]) -> Resul
     let Some(group) = group else {
         return check_new_group(state, task, growth, begins_to_grow);
     };
-    if begins_to_grow && let Some(refusal) = volume_replication::growth_obstacle(state, group) {
-        return Err(refused(refusal));
-    }
 
     let nodes = group.spec.standby.into_iter().chain([group.spec.primary]);
     for node in nodes.filter(|node| !state.is_node_lost(*node)) {
