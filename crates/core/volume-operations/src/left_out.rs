@@ -12,7 +12,7 @@ use crate::defaults::services;
 use crate::health::{BackupProblem, BackupStatus};
 use crate::schedule::{UNCLAIMED, tasks_of};
 
-const PIN_PATH: &str = "deploy it with `swarmctl`, and give the mount x-copies: one";
+const PIN_PATH: &str = "deploy it with `swarmctl` from a compose file that gives it x-copies: one";
 const USE_REPLICAS: &str = "use a replicated service";
 
 /// Data that a service writes, and that gets no backup.
