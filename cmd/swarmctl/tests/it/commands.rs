@@ -532,7 +532,8 @@ async fn quiet_prints_full_ids_and_applies_the_name_filter() {
     let line = ["service", "ps", "-q", "-f", "name=web.2", "web"];
     let script = with_tasks(Script::default(), tasks);
     let script = script
-        .unary(LIST, |_: ListServicesRequest| Ok(ListServicesResponse { services: vec![web()] }));
+        .unary(LIST, |_: ListServicesRequest| Ok(ListServicesResponse { services: vec![web()] }))
+        .stream(SERVICES, |_: ListServicesRequest, _| whole(vec![web()]));
     let outcome = run(script, &line).await;
     assert_eq!((outcome.code, outcome.stdout.trim()), (0, "second-longer-than-12"), "{outcome:?}");
 }
@@ -587,7 +588,10 @@ async fn rm_follows_progress_across_a_leader_change() {
 
 #[tokio::test]
 async fn drain_follows_progress() {
-    use wire::swarm::v1::{RemovalProgress, WaitingReplacement, WatchRemovalRequest};
+    use wire::swarm::v1::{
+        ListMirrorsRequest, ListMirrorsResponse, RemovalProgress, WaitingReplacement,
+        WatchRemovalRequest,
+    };
     let kept = "node w1id: 2 tasks still run, its replacement web.3 waits: no room\n\
                 node w1id: all tasks have stopped\n";
     let nodes = |_: ListNodesRequest| {
@@ -612,6 +616,7 @@ async fn drain_follows_progress() {
         .unary("/docker.swarmkit.v1.Control/UpdateNode", |_: UpdateNodeRequest| {
             Ok(UpdateNodeResponse::default())
         })
+        .unary("/swarm.v1.Mirrors/List", |_: ListMirrorsRequest| Ok(ListMirrorsResponse::default()))
         .stream(WATCH_REMOVAL, updates);
     let outcome = run(script, &["node", "drain", "w1id"]).await;
     assert_eq!((outcome.code, outcome.stderr.as_str()), (0, kept));

@@ -1,8 +1,7 @@
 //! Keeps calls from a cluster whose feature level is too low for them.
 //!
 //! A leader ignores the fields that it does not know, so only the client can refuse such a call.
-//! [`Channel`] checks the level [`PREVIOUS`] for every call, and a command checks a higher one with
-//! [`require`].
+//! [`Channel`] checks the level [`PREVIOUS`] for every call.
 //!
 //! The level never falls, so a channel asks only until one check has passed. It asks together with
 //! its first read, which most commands begin with, so the check rarely adds a round trip.
@@ -14,7 +13,6 @@ use std::time::Duration;
 use rpc::Refusal;
 use rpc::v1::cluster_client::ClusterClient;
 use tokio::sync::OnceCell;
-use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -23,10 +21,9 @@ use tower::Service;
 use types::level::PREVIOUS;
 use wire::swarm::v1::{StatusRequest, StatusResponse};
 
-use crate::client::{Client, call};
-use crate::error::{CliError, Result};
 use crate::link::Link;
 use crate::previous;
+use crate::wait::Wait;
 
 /// The methods that an upgrade needs, and those of a worker or a locked manager, which do not tell
 /// the level.
@@ -52,30 +49,6 @@ const READING_VERBS: [&str; 3] = ["Get", "List", "Stream"];
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(4);
 
 const STARTUP_POLL_PERIOD: Duration = Duration::from_millis(100);
-
-/// Fails unless the cluster is at a feature level. `feature` names what needs it.
-///
-/// # Errors
-/// Also fails if the level cannot be read.
-pub async fn require(client: &Client, needed: u32, feature: &str) -> Result<()> {
-    let level = current(client).await?;
-    if level < needed {
-        return Err(CliError::Failed(format!(
-            "{feature} needs feature level {needed}, and the cluster is at level {level}\nhint: \
-             upgrade all managers; `swarmctl cluster status` shows what the level waits for"
-        )));
-    }
-    Ok(())
-}
-
-/// Returns the feature level of the cluster.
-///
-/// # Errors
-/// If the call fails.
-pub async fn current(client: &Client) -> Result<u32> {
-    let status = call("read the feature level", client.cluster().status(StatusRequest {})).await?;
-    Ok(status.feature_level)
-}
 
 /// The way to a manager. It refuses calls while the cluster is below the level [`PREVIOUS`].
 #[derive(Clone)]
@@ -142,17 +115,16 @@ fn only_reads(path: &str) -> bool {
 
 /// Asks the manager for its status, which every role may read and which needs no quorum.
 async fn ask_until_settled(link: Link) -> Result<(), Status> {
-    let deadline = Instant::now() + STARTUP_TIMEOUT;
+    let mut wait = Wait::begin().every(STARTUP_POLL_PERIOD).at_most(STARTUP_TIMEOUT);
     let mut cluster = ClusterClient::new(link);
     loop {
         let status = cluster.status(StatusRequest {}).await?.into_inner();
         if status.feature_level >= PREVIOUS {
             return Ok(());
         }
-        if !may_be_starting(&status) || Instant::now() >= deadline {
+        if !may_be_starting(&status) || !wait.try_again().await {
             return Err(refusal(&status));
         }
-        sleep(STARTUP_POLL_PERIOD).await;
     }
 }
 
