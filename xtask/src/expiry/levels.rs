@@ -65,14 +65,11 @@ pub(super) fn check_uses(file: &File) -> Vec<String> {
 
 fn compares_with_number(line: &str) -> bool {
     let mut after_levels = line.split("feature_level").skip(1);
-    let is_compared = after_levels.any(|rest| {
+    after_levels.any(|rest| {
         let rest = rest.trim_prefix("()").trim_start();
         let operand = COMPARISONS.iter().find_map(|operator| rest.strip_prefix(operator));
         operand.is_some_and(is_level)
-    });
-
-    let arguments = line.split_once("require_level(").map_or("", |(_, rest)| rest);
-    is_compared || arguments.split(',').any(is_level)
+    })
 }
 
 /// Zero is not a level. It stands for a record that has none.

@@ -119,11 +119,7 @@ fn sources_that_cannot_be_understood_are_a_finding() {
 
 #[test]
 fn a_level_is_compared_only_with_a_constant() {
-    for line in [
-        "if state.feature_level() >= 8 {",
-        "cluster.feature_level < 5",
-        "require_level(state, 8, what)?;",
-    ] {
+    for line in ["if state.feature_level() >= 8 {", "cluster.feature_level < 5"] {
         assert!(findings_with(CODE, line).contains(":1: compare a level only"), "{line}");
         assert_eq!(findings_with("crates/core/migration/src/lib.rs", line), "");
     }

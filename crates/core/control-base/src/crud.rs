@@ -109,18 +109,6 @@ fn stored<T: Record>(
     table(draft.state()).get(id).cloned().ok_or_else(|| ControlError::not_found(T::KIND, id))
 }
 
-/// Rejects the feature named `what` if the cluster's feature level is below `needed`.
-pub fn require_level(state: &State, needed: u32, what: &str) -> Result<(), ControlError> {
-    if state.feature_level() < needed {
-        Err(ControlError::Precondition(format!(
-            "{what} needs feature level {needed}; upgrade all managers, and see \
-             `swarmctl cluster status` for what the level waits for"
-        )))
-    } else {
-        Ok(())
-    }
-}
-
 /// Rejects an update of a secret or config that changes more than its labels.
 pub fn check_only_labels_change(
     kind: &str,

@@ -80,7 +80,7 @@ impl<H: Host> Authority<H> {
         let role = certificate::first_role(&cluster, token).map_err(H::error_status)?;
         certificate::check_role_supported(role, is_swarmd).map_err(H::error_status)?;
         if is_witness {
-            witness::check_join(&self.host.state(), role).map_err(H::error_status)?;
+            witness::check_join(role).map_err(H::error_status)?;
         }
 
         let id = NodeId::random(&mut H::entropy());

@@ -328,3 +328,29 @@ fn other_leaders_finish_a_drill_and_the_removal_of_a_preview() -> Result<()> {
     ensure!(!cluster.ctl_ok(0, &["compose", "-p", "shop", "previews"])?.contains("7-shop"));
     assert_only_production_is_left(&cluster)
 }
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines, and waits for an alert"]
+fn the_missing_tasks_of_a_preview_wake_nobody() -> Result<()> {
+    let (Some(_), Some(cluster)) = (program_or_skip("restic")?, cluster(1, 1)?) else {
+        return Ok(());
+    };
+    let compose = deploy_shop(&cluster)?;
+    ctl(&cluster, 0, "node update --availability active n1")?.ok()?;
+    ctl(&cluster, 0, &format!("{compose} --preview 7 up -d --with-data"))?.ok()?;
+
+    // Neither the preview's new tasks nor that of the other service have a node.
+    for line in [
+        "node update --availability pause n1",
+        "node update --availability pause n2",
+        "service scale -d 7-shop_db=4",
+        &format!("service create -d --name homeless {IMAGE}"),
+    ] {
+        ctl(&cluster, 0, line)?.ok()?;
+    }
+
+    wait_listed(&cluster, 0, "alert ls", "homeless")?;
+    assert_has(ctl(&cluster, 0, "service ls --filter name=7-shop_db")?.ok()?, "1/4");
+    ensure!(!ctl(&cluster, 0, "alert ls")?.ok()?.contains("7-shop"));
+    Ok(())
+}
