@@ -154,6 +154,8 @@ fn copy(spec: GroupSpec, node: NodeId, now: &Conditions) -> CopyReport {
         }),
         may_resync: rebuild.is_some() && !is_primary,
         is_refused: false,
+        sequence: 0,
+        is_restored: false,
         is_mounted: is_serving,
         finished: spec.volumes.keys().cloned().collect(),
         differing_bytes: spec.is_verifying.then_some(now.differing_bytes),
