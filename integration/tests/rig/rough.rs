@@ -48,7 +48,7 @@ const NOTES: &str = "  notes:
     command: [sleep, '9999']
     volumes: ['notes:/notes']
     deploy: {mode: global}
-volumes: {notes: {}}
+volumes: {notes: {x-backup: false}}
 ";
 
 /// Returns the containers of the sites.

@@ -93,7 +93,7 @@ fn adding_backups_restarts_nothing_and_captures_a_task_at_once_and_at_one_moment
 
     deploy(cluster, "{x-backup: {to: disk, cron: '@monthly'}}", "{}")?;
     let schedules = ok(cluster, "backup status --format={{.Volume}}={{.Schedule}}")?;
-    assert_has(schedules, "shop_a=@monthly\nshop_b=\n");
+    assert_has(schedules, "shop_a=@monthly\nshop_b=@yearly\n");
     assert_eq!(cluster.rig()?.containers(1, "shop_app")?, running);
     ok(cluster, "backup verify").map(drop)
 }
