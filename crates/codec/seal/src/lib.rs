@@ -6,6 +6,7 @@ mod key;
 mod key_ring;
 mod protection;
 mod record;
+mod replay;
 mod stream;
 
 pub use key::{InvalidUnlockKey, KEY_BYTES, KEY_ID_BYTES, Key, KeyId};

@@ -36,11 +36,8 @@ pub fn set_unlock_key(cluster: &mut Cluster, key: Option<&Key>) {
 
 impl KeyProtection {
     /// Returns the cluster's configuration, or `None` if its log must stay unencrypted.
-    ///
-    /// Stored by 0.1.0, a cluster has no feature level, and its managers cannot read an encrypted
-    /// log.
     pub fn of(cluster: &Cluster) -> Option<Self> {
-        (cluster.feature_level > 1)
+        (!crate::replay::predates_encryption(cluster))
             .then(|| Self { unlock_key: unlock_key(cluster), version: cluster.meta.version })
     }
 

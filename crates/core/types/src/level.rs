@@ -7,10 +7,10 @@ pub const PREVIOUS: u32 = 7;
 pub const NEWEST: u32 = 8;
 
 /// A target backs up every volume that does not opt out.
-pub const DEFAULT_BACKUPS: u32 = NEWEST;
+pub const DEFAULT_BACKUPS: u32 = 8;
 
 /// A replicated volume's copy counts as current only once it has shown that its disk is not older.
-pub const PROVEN_COPIES: u32 = NEWEST;
+pub const PROVEN_COPIES: u32 = 8;
 
 /// The cluster label that holds the [`LevelPolicy`].
 pub const POLICY_LABEL: &str = "swarmd.feature-level";

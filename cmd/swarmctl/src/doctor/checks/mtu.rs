@@ -106,17 +106,9 @@ fn check_networks(
         "the MTU of these networks is too large for the node's link of {link_mtu} bytes: {}",
         listed(&names)
     );
-    let mut recorder = report.check(Check::Mtu, name);
-    if node.version.starts_with("0.3.") {
-        recorder.fail(
-            format!("{problem}; large requests to a service on another node hang"),
-            "upgrade swarmd on the node",
-        )
-    } else {
-        recorder.warn(
-            format!("{problem}; TCP adapts, but large UDP datagrams can be lost"),
-            "if your services send such datagrams, create the networks again; by default they \
+    report.check(Check::Mtu, name).warn(
+        format!("{problem}; TCP adapts, but large UDP datagrams can be lost"),
+        "if your services send such datagrams, create the networks again; by default they \
              get an MTU that fits",
-        )
-    }
+    )
 }

@@ -31,7 +31,7 @@ pub mod alerts_client {
             self.0.unary("/swarm.v1.Alerts/ListProblems", request.into_request())
         }
 
-        /// Both need feature level 6.
+        /// Calls `/swarm.v1.Alerts/MuteProblem`.
         pub fn mute_problem(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::MuteProblemRequest>) -> Call<'_, wire::swarm::v1::MuteResponse> {
             self.0.unary("/swarm.v1.Alerts/MuteProblem", request.into_request())
         }
@@ -77,7 +77,7 @@ pub mod alerts_server {
         /// Answered from the state of the called manager, also without a quorum.
         fn list_problems(&self, request: Request<wire::swarm::v1::ListProblemsRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ListProblemsResponse>, Status>> + Send;
 
-        /// Both need feature level 6.
+        /// Serves `/swarm.v1.Alerts/MuteProblem`.
         fn mute_problem(&self, request: Request<wire::swarm::v1::MuteProblemRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::MuteResponse>, Status>> + Send;
 
         /// Serves `/swarm.v1.Alerts/UnmuteProblem`.
@@ -2219,8 +2219,7 @@ pub mod image_store_client {
             self.0.unary("/swarm.v1.ImageStore/Commit", request.into_request())
         }
 
-        /// Like Commit, but says whether the image is the build of a project. It needs feature level 6,
-        /// like the next two.
+        /// Like Commit, but says whether the image is the build of a project.
         pub fn commit_as(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::CommitImageAsRequest>) -> Call<'_, wire::swarm::v1::CommitImageResponse> {
             self.0.unary("/swarm.v1.ImageStore/CommitAs", request.into_request())
         }
@@ -2316,8 +2315,7 @@ pub mod image_store_server {
         /// Fails with ABORTED if the push has to begin again.
         fn commit(&self, request: Request<wire::swarm::v1::ImageManifest>) -> impl Future<Output = Result<Response<wire::swarm::v1::CommitImageResponse>, Status>> + Send;
 
-        /// Like Commit, but says whether the image is the build of a project. It needs feature level 6,
-        /// like the next two.
+        /// Like Commit, but says whether the image is the build of a project.
         fn commit_as(&self, request: Request<wire::swarm::v1::CommitImageAsRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::CommitImageResponse>, Status>> + Send;
 
         /// Stages a stored image for a project, as if the project had built it.
@@ -4314,7 +4312,7 @@ pub mod users_server {
 pub mod variables_client {
     use crate::plumbing::client::*;
 
-    /// From feature level 7 on, the project "previews:STACK" stands for all previews of a stack, and
+    /// The project "previews:STACK" stands for all previews of a stack, and
     /// "previews:STACK:NAME" for the one that will have the stack NAME.
     #[derive(Debug, Clone)]
     pub struct VariablesClient<T>(Caller<T>);
@@ -4358,7 +4356,7 @@ pub mod variables_client {
 pub mod variables_server {
     use crate::plumbing::server::*;
 
-    /// From feature level 7 on, the project "previews:STACK" stands for all previews of a stack, and
+    /// The project "previews:STACK" stands for all previews of a stack, and
     /// "previews:STACK:NAME" for the one that will have the stack NAME.
     pub trait Variables: Send + Sync + 'static {
         /// The variables of a project, without their values.

@@ -217,7 +217,7 @@ fn a_task_read_from_the_wire_has_the_name_that_swarmkit_gives_it() {
 #[test]
 fn an_engine_keeps_the_bytes_of_its_plugins_and_labels_in_their_order() {
     let bytes: &[u8] = b"\x0a\x0629.1.0\
-        \x12\x14\x0a\x0bswarm.agent\x12\x050.5.0\
+        \x12\x14\x0a\x0bswarm.agent\x12\x050.8.0\
         \x12\x10\x0a\x0bswarm.later\x12\x01x\
         \x12\x13\x0a\x0eswarm.link-mtu\x12\x01?\
         \x1a\x11\x0a\x07Network\x12\x06swarmd\
@@ -232,6 +232,6 @@ fn an_engine_keeps_the_bytes_of_its_plugins_and_labels_in_their_order() {
     assert!(engine.plugins.has(Capability::OverlayNetworks));
     assert!(engine.plugins.has_named(Family::Permission, "devices"));
     assert!(engine.plugins.has_named(Family::Interface, "eth0"));
-    assert_eq!(engine.conditions().agent_version(), Some("0.5.0"));
+    assert_eq!(engine.conditions().agent_version(), Some("0.8.0"));
     assert_eq!(api::EngineDescription::from(&engine).encode_to_vec(), bytes);
 }
