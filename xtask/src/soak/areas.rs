@@ -593,7 +593,11 @@ pub(super) fn of_test(suite: &Suite, test: &Test) -> Option<&'static str> {
     let module = test.name.split("::").next().unwrap_or_default();
     Some(match (suite.package.as_str(), suite.target.as_str()) {
         _ if test.tier == Tier::Manual => return None,
-        ("integration", "loopback") if ["migration", "upgrades", "stored_state"].contains(&module) => "upgrades",
+        ("integration", "loopback")
+            if ["migration", "upgrades", "stored_state"].contains(&module) =>
+        {
+            "upgrades"
+        }
         ("integration", "loopback") if module == "year" => "year",
         ("integration", "loopback") => "loopback",
         ("integration", "histories") => "histories",
