@@ -174,7 +174,7 @@ fn a_push_stores_the_named_platforms_as_one_image() -> Result<()> {
 }
 
 #[test]
-fn a_list_that_0_6_0_has_deployed_still_deploys() -> Result<()> {
+fn a_list_with_platforms_that_cannot_be_built_still_deploys() -> Result<()> {
     let cluster = cluster()?;
     archive(&cluster, &["amd64"], true)?;
     let up =

@@ -63,7 +63,8 @@ fn form_of_the_last_release() -> anyhow::Result<Option<Cluster>> {
 }
 
 /// Three managers of the last release, of which the first leads, are replaced in this order beside
-/// a worker of that release and its `swarmctl`, which writes. Without a cluster, the test is skipped.
+/// a worker of that release and its `swarmctl`, which writes. Without a cluster, the test is
+/// skipped.
 pub(crate) fn upgrade(cluster: Option<Cluster>, order: [usize; 3]) -> anyhow::Result<()> {
     let (Some(mut cluster), Some(old)) = (cluster, Release::LAST.programs()?) else {
         return Ok(());

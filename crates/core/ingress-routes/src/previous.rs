@@ -1,4 +1,4 @@
-//! Serves 0.7.0: reads the routes in the tables of its leaders.
+//! Serves 0.7.0: reads the routes as its leaders send them.
 //!
 //! If a route has options, such a leader wraps each route of its host in one without tasks. The
 //! real route is then in the field `actual`.

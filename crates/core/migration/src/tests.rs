@@ -1,3 +1,5 @@
+//! Tests of the migration's steps, and of the majority that it needs.
+
 use std::sync::Arc;
 
 use cluster_state::Object;

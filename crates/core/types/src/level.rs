@@ -1,6 +1,7 @@
 //! Feature levels, which determine what a cluster may store. See `design/upgrades.md`.
 
-/// The level of the last release. A leader raises an older state to it before it does anything else.
+/// The level of the last release. A leader raises an older state to it before it does anything
+/// else.
 pub const PREVIOUS: u32 = 7;
 
 /// The newest level that this program knows. New clusters begin with it.

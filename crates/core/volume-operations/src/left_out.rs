@@ -113,7 +113,8 @@ fn status(
     let name = &service.spec.annotations.name;
     let message = format!(
         "the backups leave out {path} of service {name}, because {cause}\nhint: {remedy}; if it \
-         needs no backup, give the mount x-backup: false, or add the path to the service's label {}",
+         needs no backup, give the mount x-backup: false, or add the path to the service's \
+         label {}",
         types::backup::EXCLUDE_LABEL
     );
 

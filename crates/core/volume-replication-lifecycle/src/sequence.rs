@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use types::replication::{Device, GroupPhase};
 
-/// How often the number rises while a copy is written to. Each rise is a write to the cluster state.
+/// How often the number rises while a copy is written to. Each rise is a write to the cluster
+/// state.
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// The same while there is one current copy, because nothing else can reveal an older disk then.
@@ -25,8 +26,8 @@ impl WriteWatch {
     /// Returns whether the number must rise before the device is reported. `written` changes with
     /// every write to the copy.
     ///
-    /// All copies of a node should measure `now` from the same start. Their numbers then rise at the
-    /// same moments, and share a report.
+    /// All copies of a node should measure `now` from the same start. Their numbers then rise at
+    /// the same moments, and share a report.
     pub fn is_due(
         &mut self,
         phase: GroupPhase,

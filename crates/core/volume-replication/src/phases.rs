@@ -88,7 +88,8 @@ pub(crate) fn wants_switchover(view: &State, group: &ReplicationGroup) -> bool {
     })
 }
 
-/// Whether the primary must give up its copy, because the standby's is current and cannot take over.
+/// Whether the primary must give up its copy, because the standby's is current and cannot take
+/// over.
 ///
 /// DRBD would send the copy of the former primary to the standby, even from an older disk. Nobody
 /// writes in `Fencing`, so the standby stays current for as long as this order holds.

@@ -1,7 +1,8 @@
 //! Serves 0.7.0: a manager starts only beside nodes of that release or a later one.
 //!
 //! The check runs before the manager opens its log, so the earlier program can be put back. It can
-//! only see nodes that are running, which is why all nodes may be upgraded at once from any release.
+//! only see nodes that are running, which is why all nodes may be upgraded at once from any
+//! release.
 
 use std::time::Duration;
 

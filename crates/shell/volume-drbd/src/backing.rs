@@ -62,8 +62,8 @@ impl Backing {
         self.invalidate(programs).await
     }
 
-    /// Gives a copy that is not attached the metadata of a new one. Its data stays, so that a resync
-    /// sends only the blocks that differ.
+    /// Gives a copy that is not attached the metadata of a new one. Its data stays, so that a
+    /// resync sends only the blocks that differ.
     pub(crate) async fn invalidate(&self, programs: &Programs) -> Result<()> {
         let size = self.data.metadata().cannot("read", &self.data)?.len();
         let meta = attach(programs, &self.meta).await?;

@@ -83,7 +83,8 @@ pub(crate) enum Trust {
 
 impl Trust {
     /// The argument of `drbdmeta set-gi`: four generations and seven flags, of which the empty ones
-    /// keep their values. The fifth flag asks for a full resync, and the last is the crashed primary.
+    /// keep their values. The fifth flag asks for a full resync, and the last is the crashed
+    /// primary.
     fn flags(self) -> Option<&'static str> {
         match self {
             Self::Full => None,

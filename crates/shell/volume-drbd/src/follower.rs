@@ -54,7 +54,8 @@ pub(crate) struct Follower {
     term: TermProgress,
     connected_at: Option<Instant>,
     writes: WriteWatch,
-    /// When the driver started. All followers measure the periods of their sequence numbers from it.
+    /// When the driver started. All followers measure the periods of their sequence numbers from
+    /// it.
     started: Instant,
     /// The use of the file system that was last reported.
     used_bytes: u64,

@@ -55,7 +55,8 @@ impl Fleet {
         self.shared.write_bytes = write_bytes;
     }
 
-    /// Lets the tasks begin no more writes to replicated volumes, so that the reports stop changing.
+    /// Lets the tasks begin no more writes to replicated volumes, so that the reports stop
+    /// changing.
     pub fn end_writes(&mut self) {
         self.shared.is_quiet = true;
     }

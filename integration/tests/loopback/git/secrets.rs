@@ -64,8 +64,7 @@ fn a_decrypted_value_reaches_its_service_and_nothing_else() -> Result<()> {
 /// Stored by 0.6.0, a service has the decrypted files of a mounted directory.
 #[test]
 #[ignore = "soak: needs sshd and the programs of a release"]
-fn files_that_were_decrypted_in_a_directory_stop_every_deploy_until_the_mount_decides() -> Result<()>
-{
+fn files_that_were_decrypted_stop_every_deploy_until_the_mount_decides() -> Result<()> {
     let Some(old) = Release::V0_6_0.programs()? else {
         return Ok(());
     };

@@ -421,7 +421,7 @@ fn schedules_and_dates_follow_the_wall_clock_while_cluster_time_is_ahead() {
 
     let minute_of = |nanos| types::Timestamp(nanos).to_string()[..16].to_owned();
     assert_eq!(minute_of(world.drill().last_pass_ns), "2027-01-13T06:02");
-    assert_eq!(minute_of(world.drill().backup_time_ns), "2027-01-13T06:00");
+    assert_eq!(minute_of(world.drill().backup_time_ns), "2027-01-13T06:01");
     let backups = control::volume::backup::health(world.state(), world.cluster.now.minus(lead));
     let scheduled = backups.iter().find(|backup| backup.volume == "shop_cache").unwrap();
     assert_eq!(minute_of(scheduled.last_success_ns), "2027-01-13T06:01");

@@ -344,14 +344,14 @@ fn resumed_update_skips_unschedulable_replica() {
     c.settle();
     c.update(|s| set_image(s, "v2"));
     c.run(SECOND);
-    let node = c.in_state(TaskState::Preparing)[0].node_id;
-    let at = c.nodes.iter().position(|n| Some(*n) == node).unwrap();
+    let first = c.in_state(TaskState::Preparing)[0].clone();
+    let at = c.nodes.iter().position(|n| Some(*n) == first.node_id).unwrap();
     c.leader.placer.full = true;
     c.set_availability(at, Availability::Drain);
     c.run(UNPLACED_DEADLINE + 5 * SECOND);
     assert_eq!(c.update_state(), UpdateState::Paused);
-    let other = c.running()[0].slot;
-    let has_begun = |c: &Cluster| c.in_state(TaskState::Pending).iter().any(|t| t.slot == other);
+    let has_begun =
+        |c: &Cluster| c.in_state(TaskState::Pending).iter().any(|t| t.slot != first.slot);
     assert!(!has_begun(&c));
     c.update(|_| {});
     c.run(5 * SECOND);

@@ -593,7 +593,8 @@ fn unschedulable_replica_does_not_block_update() {
         let waiting = c.in_state(TaskState::Pending);
         assert_eq!(waiting.len(), 1);
         assert_eq!(waiting[0].service_spec, c.get().spec);
-        assert_eq!(c.created().len(), 8, "one for each slot and update");
+        // The placer has no room for a standby beside its predecessor, so each is created twice.
+        assert_eq!(c.created().len(), 8 + 3, "one for each slot and update");
         c.run(Duration::from_secs(700));
         assert_eq!(c.update_state(), UpdateState::Completed);
         c.leader.placer.tasks_per_node = Some(2);

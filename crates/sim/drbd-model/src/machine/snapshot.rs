@@ -37,8 +37,8 @@ impl Machine {
         Snapshot { node: self.id, copies: copies.collect() }
     }
 
-    /// Puts the files of the copies back. The engine's volumes are no part of the snapshot, so a
-    /// copy that was created or deleted since then stays so.
+    /// Puts the files of the copies back. The engine's volumes are not in the snapshot, so a copy
+    /// that was created or deleted since then stays so.
     pub(crate) fn restore(&mut self, snapshot: &Snapshot) {
         for (id, files) in &snapshot.copies {
             if let (Some(copy), Some(_)) = (self.replicas.get_mut(id), &files.spec) {

@@ -229,8 +229,8 @@ acts! {
     SwitchPrimary = "switch-primary",
     /// Its copies are compared.
     VerifyReplication = "verify-replication",
-    /// A cluster of the first level stores what only its release could, and is upgraded. Each leader
-    /// then dies after one entry of the migration.
+    /// A cluster of the first level stores what only its release could, and is upgraded. Each
+    /// leader then dies after one entry of the migration.
     Migrate = "migrate",
 }
 

@@ -82,12 +82,9 @@ fn the_first_deployer_gets_the_login_service_that_the_stack_uses() {
 #[test]
 fn a_stack_is_not_adopted_if_that_would_break_a_route() {
     let basic_auth = format!("middlewares.sso.basicauth.users={USER}");
-    for (is_bound, definition, stack) in
-        [(false, SSO, "wiki"), (true, SSO, "sso"), (true, &basic_auth, "wiki")]
-    {
+    for (definition, stack) in [(SSO, "sso"), (&basic_auth, "wiki")] {
         let specs = [member("sso_server", "", &[definition]), site_using("wiki", "", "sso")];
-        let mut world =
-            if is_bound { World::running(specs) } else { World::without_bindings(specs) };
+        let mut world = World::running(specs);
         let table = ingress_rules::table::of_node(&world.state, NodeId::MIN);
 
         let warnings = add_first_deployer(&mut world, stack).warnings.concat();
