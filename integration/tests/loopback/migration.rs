@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 use integration::{Binaries, Cluster, Release, Role};
 use types::level::PREVIOUS;
 
+use crate::advice::advice;
 use crate::commands::{assert_has, ctl};
 use crate::disks::Disk;
 use crate::managers::{configs, logged, make_leader, resume_all, wait_status, write};
@@ -88,6 +89,26 @@ fn a_held_cluster_is_upgraded_under_writes_leader_first() -> Result<()> {
 #[ignore = "soak: the gate tries the other order"]
 fn a_held_cluster_is_upgraded_under_writes_leader_last() -> Result<()> {
     upgrade(form_held_below_the_last_level()?, LEADER_LAST)
+}
+
+#[test]
+fn the_client_refuses_a_held_cluster_and_says_how_to_raise_it() -> Result<()> {
+    let (Some((mut cluster, _)), Some(last)) =
+        (form(Release::V0_6_0, 1, 0)?, Release::LAST.programs()?)
+    else {
+        return Ok(());
+    };
+    ctl(&cluster, "cluster update --feature-level=hold")?.ok()?;
+    replace(&mut cluster, 0, &last)?;
+
+    cluster.install(&Binaries::built()?);
+    let refusal = ctl(&cluster, "network create front")?.refused(1)?;
+    advice("run `swarmctl cluster update --feature-level {PREVIOUS}`; `swarmctl cluster status`")
+        .printed_in(&refusal)?
+        .run(&mut cluster, 0)?;
+
+    wait_status(&cluster, 0, &format!("Features:  level {PREVIOUS}\n"))?;
+    ctl(&cluster, "network create front")?.ok().map(drop)
 }
 
 #[test]
@@ -240,7 +261,13 @@ fn a_demoted_manager_keeps_no_backup_of_the_old_state() -> Result<()> {
     cluster.wait_voters(other, 2)?;
     make_leader(&cluster, other)?;
     cluster.ctl_ok(other, &["node", "demote", "n1"])?;
-    cluster.wait("the backup to be deleted", SOON, |_| Ok((!backups.exists()).then_some(())))
+    cluster.wait("the backup to be deleted", SOON, |_| Ok((!backups.exists()).then_some(())))?;
+
+    cluster.kill(0)?;
+    let remove = advice("gone for good with `swarmctl node rm`").with(&["n1"]).lines()?;
+    cluster.wait("the node to be removed", SOON, |cluster| {
+        ctl(cluster, &remove[0][1..].join(" "))?.ok().map(|_| Some(()))
+    })
 }
 
 #[test]

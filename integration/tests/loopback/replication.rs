@@ -306,7 +306,7 @@ fn lose_primary_after_reboot_of_standby(cluster: &mut Cluster, nodes: &Nodes) ->
     assert_has(&unconfirmed, "only the copy on node n3 has are lost for good");
     assert_has(&unconfirmed, "nothing was changed");
     assert_eq!(wait_status(cluster, "unavailable")?["PrimaryNode"], "n3");
-    let promote = advice("latest writes, run `swarmctl volume promote {volume} {node} --force`");
+    let promote = advice(", run `swarmctl volume promote {volume} {node} --force`");
     let listed = advice("swarmctl volume promote {name} {node} --force")
         .printed_in(&ctl(cluster, "restore shop")?.ok()?)?;
     let promote = promote.printed_in(&stderr)?;

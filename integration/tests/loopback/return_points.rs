@@ -139,7 +139,8 @@ fn a_superseded_copy_and_a_lost_node_come_back_with_their_commands() -> Result<(
     }
     let mut shop = Shop::new(2)?;
     shop.set_rows(1, "backed up")?;
-    shop.ok("volume backup shop_data")?;
+    let backup = advice("has not succeeded yet; run `swarmctl volume backup {volume}`");
+    shop.ok(&backup.with(&["shop_data"]).lines()?[0][1..].join(" "))?;
     shop.set_rows(1, "only on n2")?;
     shop.ok("volume restore shop_data --node n1")?;
 
@@ -169,7 +170,8 @@ fn a_project_that_was_removed_with_its_volumes_still_has_its_points() -> Result<
     }
     let mut shop = Shop::new(1)?;
     shop.set_rows(0, "backed up")?;
-    shop.ok("volume backup shop_data")?;
+    let backup = advice("has no backup\nhint: run `swarmctl volume backup {volume}`");
+    shop.ok(&backup.with(&["shop_data"]).lines()?[0][1..].join(" "))?;
     shop.set_rows(0, "the latest")?;
     shop.ok(&format!("compose -f {} down --volumes", shop.file().display()))?;
 

@@ -181,8 +181,10 @@ fn recovery_hint(view: &State, group: &ReplicationGroup) -> String {
         "which may lack the latest writes"
     };
     let name = view.node_name(node);
-    let command = format!("swarmctl volume promote {volume} {node} --force");
-    let hint = format!("{remedy}; to continue on the copy of node {name}, {loss}, run `{command}`");
+    let hint = format!(
+        "{remedy}; to continue on the copy of node {name}, {loss}, run `swarmctl volume promote \
+         {volume} {node} --force`"
+    );
 
     match group.spec.peer_of(node) {
         Some(peer) if is_restored(view, group, node) => {

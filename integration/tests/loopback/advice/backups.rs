@@ -160,5 +160,9 @@ fn the_cluster_state_is_backed_up_on_a_schedule_and_restored_with_restic_alone()
         .printed_in(&added.err)?
         .run(cluster, 0)?;
     assert_eq!(ctl(cluster, "backup ls -q")?.ok()?, kept);
+
+    advice("to store less, run `swarmctl backup target update`")
+        .with(&["again", "--keep=last=3"])
+        .run(cluster, 0)?;
     Ok(())
 }

@@ -199,11 +199,6 @@ fn commands_for_services_work_as_they_are_written() -> Result<()> {
         (advice("end that with `swarmctl cluster rebalance --stop`"), "", ""),
         (advice("`swarmctl cluster status` explains it"), "", "Leader"),
         (advice("use one of `swarmctl network ls`"), "", "NETWORK ID"),
-        (
-            advice("{needed}; upgrade all managers, and see `swarmctl cluster status`"),
-            "",
-            "Features",
-        ),
         (advice("`swarmctl node ls` tells which"), "", "n1"),
         (advice("swarmctl node ls --format '{{.Hostname}} {{.NetworkTrouble}}'"), "", "n1 \n"),
         (advice("  swarmctl node ls"), "", "n1"),
