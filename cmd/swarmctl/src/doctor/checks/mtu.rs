@@ -21,7 +21,7 @@ pub(super) fn evaluate(
     if let Some(link_mtu) = link_mtu(evidence, id)
         && evidence.survey.nodes.len() > 1
     {
-        check_networks(evidence, (name, link_mtu), node, report);
+        check_networks(evidence, name, link_mtu, report);
     }
 }
 
@@ -85,12 +85,7 @@ fn link_mtu(evidence: &Evidence, id: &str) -> Option<u32> {
 }
 
 /// Reports the networks whose packets are too large for a node's link.
-fn check_networks(
-    evidence: &Evidence,
-    (name, link_mtu): (&str, u32),
-    node: &Examination,
-    report: &mut DoctorReport,
-) {
+fn check_networks(evidence: &Evidence, name: &str, link_mtu: u32, report: &mut DoctorReport) {
     let largest_mtu = |network: &SurveyedNetwork| {
         let floor = if network.is_dual_stack { u32::from(dual_stack::MTU_MIN) } else { 0 };
         link_mtu.saturating_sub(network.overhead_bytes).max(floor)
