@@ -265,8 +265,9 @@ fn a_demoted_manager_keeps_no_backup_of_the_old_state() -> Result<()> {
 
     cluster.kill(0)?;
     let remove = advice("gone for good with `swarmctl node rm`").with(&["n1"]).lines()?;
+    let arguments: Vec<_> = remove[0][1..].iter().map(String::as_str).collect();
     cluster.wait("the node to be removed", SOON, |cluster| {
-        ctl(cluster, &remove[0][1..].join(" "))?.ok().map(|_| Some(()))
+        cluster.ctl(other, &arguments)?.ok().map(|_| Some(()))
     })
 }
 
