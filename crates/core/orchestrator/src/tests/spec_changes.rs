@@ -340,11 +340,11 @@ fn resumed_update_skips_unschedulable_replica() {
     let mut spec = replicated(2);
     spec.update = update_config(1);
     let mut c = Cluster::new(3, spec);
-    c.agents.set_behaviour("v2", Behaviour::Slow);
     c.settle();
+    c.agents.timing.start = UNPLACED_DEADLINE;
     c.update(|s| set_image(s, "v2"));
-    c.run(SECOND);
-    let first = c.in_state(TaskState::Preparing)[0].clone();
+    c.run(5 * SECOND);
+    let first = c.in_state(TaskState::Ready)[0].clone();
     let at = c.nodes.iter().position(|n| Some(*n) == first.node_id).unwrap();
     c.leader.placer.full = true;
     c.set_availability(at, Availability::Drain);
