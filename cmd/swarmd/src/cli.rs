@@ -151,8 +151,7 @@ pub(crate) struct NodeArgs {
     /// /run/swarmd/docker.sock, or NAME.docker.sock next to the control socket NAME.sock]
     #[arg(long, env = "SWARMD_API", value_name = "ADDRESS")]
     pub api: Vec<ApiArg>,
-    /// How to run tasks. `auto` chooses when the node creates or joins a cluster, and saves the
-    /// choice
+    /// How to run tasks. The node saves the choice
     #[arg(long, value_enum, default_value = "auto", env = "SWARMD_EXECUTOR")]
     pub executor: ExecutorKind,
     /// Let host processes have networks and ports; given by `swarmd dev`
@@ -436,7 +435,7 @@ pub(crate) enum LogFormat {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ExecutorKind {
-    /// Docker if it is installed, otherwise host processes
+    /// The saved choice, or else Docker
     Auto,
     /// Docker containers
     Docker,

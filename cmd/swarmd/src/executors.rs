@@ -16,7 +16,7 @@ use run_options::Offer;
 
 use crate::cli::{ExecutorKind, NodeArgs, Pull};
 use crate::dev::DevExecutor;
-use crate::{open_files, report};
+use crate::open_files;
 
 /// The hidden subcommand under which a task of the process executor runs.
 const SHIM: &str = "task-shim";
@@ -45,7 +45,7 @@ pub(crate) struct SelectedExecutor {
     pub runner: ExecutorSettings,
 }
 
-/// Creates the requested executor. `auto` selects the saved one, or else detects one. A node that
+/// Creates the requested executor. `auto` selects the saved one, or else Docker. A node that
 /// resumes with Docker waits for the engine, because its tasks are there.
 pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<SelectedExecutor> {
     let saved = match start {
@@ -71,7 +71,8 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Sel
 
     let plane = Arc::new(LazyPlane::default());
     let executor: Arc<dyn Executor> = match kind(args, saved.as_ref()) {
-        ExecutorKind::Docker => match start {
+        // Never fall back to host processes: the command of a container would run as root.
+        ExecutorKind::Docker | ExecutorKind::Auto => match start {
             Start::Run { .. } => Arc::new(LazyDockerExecutor::new(docker_config()?, plane.clone())),
             _ => Arc::new(DockerExecutor::connect(docker_config()?, &plane).await?),
         },
@@ -81,21 +82,6 @@ pub(crate) async fn choose(args: &NodeArgs, start: &Start) -> anyhow::Result<Sel
         ExecutorKind::Process => Arc::new(process(&args.state_dir)?),
         ExecutorKind::Sim => Arc::new(sim(args)),
         ExecutorKind::Witness => Arc::new(witness(start)?),
-        ExecutorKind::Auto => match DockerExecutor::connect(docker_config()?, &plane).await {
-            Ok(docker) => Arc::new(docker),
-            Err(error) if args.docker_host.is_some() => return Err(error.into()),
-            Err(error) if is_installed(&docker_config()?.address) => anyhow::bail!(
-                "Docker Engine is installed and cannot be used: {error}; start it, or use \
-                 --executor process to run tasks as host processes"
-            ),
-            Err(_) => {
-                report::print_line(
-                    "Docker Engine is not installed: tasks run as host processes, now and after a \
-                     restart",
-                );
-                Arc::new(process(&args.state_dir)?)
-            }
-        },
     };
 
     if let Some(saved) = saved
@@ -131,13 +117,6 @@ fn registry_config(
             Ok(Some(readable.with_context(|| format!("cannot read --registry-config {file}"))?))
         }
     }
-}
-
-/// Returns whether Docker Engine is installed. If it is, `auto` does not fall back to host
-/// processes, because tasks must not lose their isolation when the engine is briefly down.
-fn is_installed(address: &EngineAddress) -> bool {
-    matches!(address, EngineAddress::Unix(socket) if socket.exists())
-        || which::which("dockerd").is_ok()
 }
 
 /// Returns the saved executor. If that is lost, existing process records imply the process

@@ -25,14 +25,14 @@ fn a_node_follows_its_machines_address_and_does_not_replace_a_missing_engine() -
         Ok(status.contains(&format!("{new}:2377")).then_some(()))
     })?;
 
-    // An empty /run simulates a machine whose engine has not started.
+    // With an empty /run and no programs, the machine has no engine.
     let script = format!(
         "mount -t tmpfs none /run && unset DOCKER_HOST && \
-         ! timeout 20 {swarmd} init --state-dir /run/state 2>&1"
+         ! timeout 20 env PATH=/run {swarmd} init --state-dir /run/state 2>&1"
     );
     let output = rig.on(1, &["unshare", "--mount", "sh", "-c", &script])?;
     assert!(
-        output.contains("Docker Engine is installed") && output.contains("--executor process"),
+        output.contains("does not answer") && output.contains("--executor process"),
         "{output}"
     );
     Ok(())
