@@ -152,23 +152,23 @@ fn a_read_only_socket_gives_no_secret_and_no_token() -> Result<()> {
     cluster.form_with(1, 0, &[&flags[0], &flags[1]])?;
     ensure!(full.0.metadata()?.mode() & 0o777 == 0o600);
     ensure!(reader.0.metadata()?.mode() & 0o777 == 0o660);
-    for (kind, name) in [("secrets", "hidden"), ("configs", "hidden"), ("services", "web")] {
+    for (kind, name) in [("secrets", "payroll"), ("configs", "payroll"), ("services", "web")] {
         create(&full, kind, name)?;
     }
     let events = format!("events?until={}", std::time::UNIX_EPOCH.elapsed()?.as_secs() + 2);
-    ensure!(full.http(&format!("GET /{events}"), "")?.1.to_string().contains("hidden"));
+    ensure!(full.http(&format!("GET /{events}"), "")?.1.to_string().contains("payroll"));
     for path in ["_ping", "version", "info", "nodes", "services/web", "tasks", "networks", &events]
     {
         let (status, answer) = reader.http(&format!("GET /{path}"), "")?;
         let leaks =
-            ["hidden", "SWMTKN", "PRIVATE"].iter().any(|word| answer.to_string().contains(word));
+            ["payroll", "SWMTKN", "PRIVATE"].iter().any(|word| answer.to_string().contains(word));
         ensure!(status == 200 && !leaks, "{path}: {status} {answer}");
     }
     for request in [
         "GET /swarm",
         "GET /swarm/unlockkey",
         "GET /secrets",
-        "GET /configs/hidden",
+        "GET /configs/payroll",
         "GET /services/web/logs?stdout=1",
         "GET /containers/json",
         "DELETE /services/web",
@@ -183,6 +183,27 @@ fn a_read_only_socket_gives_no_secret_and_no_token() -> Result<()> {
         Ok(reader.http("GET /_ping", "").err())
     })?;
     ensure!(idle.len() <= 256 && full.http("GET /nodes", "")?.0 == 200);
+    Ok(())
+}
+
+#[test]
+fn a_read_only_socket_shows_labels_and_no_password() -> Result<()> {
+    let mut cluster = Cluster::loopback("sim")?;
+    let reader = Docker(cluster.dir().join("reader.sock"));
+    cluster.form_with(1, 0, &[&format!("--api=unix://{},read-only", reader.0.display())])?;
+    let label = "traefik.http.middlewares.key.headers.customrequestheaders.X-Key=for-the-proxy";
+    for line in [
+        format!("service create --name db --label {label} -e PASSWORD=horse-1 db serve horse-2"),
+        "service update -d --env-add PASSWORD=horse-3 --health-cmd horse-4 db".to_owned(),
+    ] {
+        cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>())?;
+    }
+
+    for path in ["services", "services/db", "tasks"] {
+        let answer = reader.http(&format!("GET /{path}"), "")?.1.to_string();
+        ensure!(answer.contains("PASSWORD=<hidden>") && !answer.contains("horse"), "{answer}");
+        ensure!(path == "tasks" || answer.contains("for-the-proxy"), "{answer}");
+    }
     Ok(())
 }
 

@@ -81,6 +81,9 @@ pub enum Principal {
     Confined(BTreeSet<String>),
     /// A deployer who works in the previews of these stacks, and not in the stacks themselves.
     Previews(BTreeSet<String>),
+    /// A tool on the read-only socket. It sees what a viewer sees, and all labels, because proxies
+    /// take their configuration from them.
+    Discovery,
 }
 
 impl Principal {
@@ -115,7 +118,7 @@ impl Principal {
         let has_itself = match self {
             Self::Unrestricted => true,
             Self::Confined(stacks) => stacks.contains(&stack.annotations.name),
-            Self::Previews(_) => false,
+            Self::Previews(_) | Self::Discovery => false,
         };
         has_itself || stack.preview().is_some_and(|preview| self.has_previews_of(&preview.parent))
     }
@@ -125,6 +128,7 @@ impl Principal {
         match self {
             Self::Unrestricted => true,
             Self::Confined(stacks) | Self::Previews(stacks) => stacks.contains(parent),
+            Self::Discovery => false,
         }
     }
 

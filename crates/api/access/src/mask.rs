@@ -1,6 +1,7 @@
 //! A copy of the cluster state without sensitive values.
 //!
-//! Viewers and deployers read only this copy, so no response can leak what it omits.
+//! Viewers, deployers and read-only sockets read only this copy, so no response can leak what it
+//! omits.
 
 mod values;
 
@@ -19,7 +20,7 @@ use types::release::Release;
 use types::{Config, Operation, Secret, SecretBytes, Service, ServiceId, ServiceSpec, Task};
 use wire::swarm::v1 as pb;
 
-use self::values::{hide, hide_options, reveal_login_urls, without_values};
+use self::values::{hide, hide_options, reveal_labels, reveal_login_urls, without_values};
 use super::{Principal, errors};
 
 /// Stands for a value that the reader may not see.
@@ -131,6 +132,7 @@ struct Mask<'a> {
     state: &'a State,
     own_stacks: Vec<&'a Arc<Stack>>,
     own_services: BTreeSet<ServiceId>,
+    shows_all_labels: bool,
     specs: Specs,
     /// Those of an earlier mask: tasks that are masked at different times still share their spec.
     earlier_specs: Option<&'a Specs>,
@@ -144,6 +146,7 @@ impl<'a> Mask<'a> {
             own_services: own_stacks.iter().flat_map(|s| &s.owned.services).copied().collect(),
             state,
             own_stacks,
+            shows_all_labels: *principal == Principal::Discovery,
             specs: Specs::new(),
             earlier_specs: None,
         }
@@ -193,8 +196,12 @@ impl<'a> Mask<'a> {
             if let Some(known) = self.earlier_specs.and_then(|specs| specs.get(&key)) {
                 return known.clone();
             }
-            let masked =
+
+            let mut masked =
                 if is_own { registry_login::hidden(spec) } else { Arc::new(without_values(spec)) };
+            if self.shows_all_labels {
+                reveal_labels(Arc::make_mut(&mut masked), spec);
+            }
             MaskedSpec { _original: spec.clone(), masked }
         });
         entry.masked.clone()

@@ -45,6 +45,11 @@ pub(crate) struct Grant {
 }
 
 impl Grant {
+    /// Returns whether the request came through a read-only socket.
+    pub(crate) fn is_for_discovery(self) -> bool {
+        matches!(self.caller, EngineCaller::ReadOnlySocket)
+    }
+
     /// Returns whether the policy table also allows this request's caller to use `route`.
     pub(crate) fn includes(self, route: &Route) -> bool {
         decide_engine(route.name(), self.caller).is_some()

@@ -174,7 +174,8 @@ impl Context {
     /// Returns a reader that masks the parts of the cluster state that the peer may not see.
     /// Handlers read the state only through this reader, and so only after authorization.
     pub(crate) fn reader_of(&self, manager: &LocalManager) -> Reader {
-        manager.reader(&self.peer, &self.shared.masks)
+        let reader = manager.reader(&self.peer, &self.shared.masks);
+        if self.grant.is_for_discovery() { reader.for_discovery() } else { reader }
     }
 
     /// Returns the local engine, or `None` for read-only sockets and for users who are not admins.

@@ -74,7 +74,7 @@ impl LocalManager {
             PeerInfo::User { login, .. } => Some(*login),
             _ => None,
         };
-        Reader { store: self.store.clone(), login, masks: masks.clone() }
+        Reader { store: self.store.clone(), login, is_for_discovery: false, masks: masks.clone() }
     }
 
     /// Waits until this manager's cluster state has reached `version`.

@@ -21,6 +21,7 @@ pub struct Reader {
     pub(crate) store: Arc<ReplicatedStore>,
     /// The user's credential, or `None` for a peer on a local socket.
     pub(crate) login: Option<Login>,
+    pub(crate) is_for_discovery: bool,
     pub(crate) masks: Masks,
 }
 
@@ -40,7 +41,16 @@ pub struct Feed {
 }
 
 impl Reader {
+    /// Limits the reader to what a read-only socket shows.
+    #[must_use]
+    pub fn for_discovery(self) -> Self {
+        Self { is_for_discovery: true, ..self }
+    }
+
     fn principal(&self, state: &State) -> Result<Principal> {
+        if self.is_for_discovery {
+            return Ok(Principal::Discovery);
+        }
         Principal::of(state, self.login, clock::now())
     }
 

@@ -44,6 +44,14 @@ pub(super) fn reveal_login_urls(masked: &mut ServiceSpec, original: &ServiceSpec
     }
 }
 
+/// Restores the labels of a service and of its containers.
+pub(super) fn reveal_labels(masked: &mut ServiceSpec, original: &ServiceSpec) {
+    masked.annotations.labels.clone_from(&original.annotations.labels);
+    if let Some((masked, original)) = masked.task.container_mut().zip(original.task.container()) {
+        masked.labels.clone_from(&original.labels);
+    }
+}
+
 /// Hides the fields of a spec that commonly contain passwords.
 pub(super) fn without_values(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
