@@ -148,7 +148,7 @@ async fn pins_an_image_to_its_current_digest() {
 }
 
 #[tokio::test]
-async fn keeps_the_digest_when_the_lookup_fails() {
+async fn changes_nothing_when_the_lookup_of_a_running_tag_fails() {
     let script = Script::default().unary(LIST, |_: ListServicesRequest| {
         let mut web = web();
         let task = web.spec.as_mut().unwrap().task.as_mut().unwrap();
@@ -162,9 +162,8 @@ async fn keeps_the_digest_when_the_lookup_fails() {
         Err::<UpdateServiceResponse, _>(Status::aborted(sent(&request.spec.unwrap())))
     });
     let outcome = run(script, &["service", "update", "--image", "app", "web"]).await;
-    let message = "app:latest@sha256:aa for 0\n";
-    assert!(outcome.stderr.ends_with(message), "{outcome:?}");
-    assert!(outcome.stderr.contains("keeps the one it has"), "{outcome:?}");
+    assert!(outcome.stderr.contains("; nothing was changed\nhint: "), "{outcome:?}");
+    assert!(!outcome.stderr.contains("sha256:aa"), "no update is sent: {outcome:?}");
 }
 
 #[tokio::test]

@@ -56,6 +56,19 @@ pub struct Options {
 /// The maximum number of concurrent image lookups.
 const LOOKUPS_MAX: usize = 4;
 
+/// How to find the image of a service.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Lookup<'a> {
+    /// The image in the file.
+    image: &'a str,
+    /// The deployed image, or an empty string.
+    before: &'a str,
+    /// Whether the registry is asked.
+    resolves: bool,
+    /// Whether the user has asked for that.
+    is_asked_for: bool,
+}
+
 /// What a deploy does with a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
@@ -335,7 +348,7 @@ impl Plan {
         let distinct: BTreeSet<_> = wanted.iter().copied().collect();
         let source = &source_of(&self.stack.dir);
         let lookups = distinct.into_iter().map(|lookup| async move {
-            let (image, before, resolves) = lookup;
+            let Lookup { image, before, resolves, is_asked_for } = lookup;
             let args = SpecArgs {
                 no_resolve_image: !resolves,
                 with_registry_auth: self.options.with_registry_auth,
@@ -347,6 +360,7 @@ impl Plan {
                 project: &self.stack.name,
                 before,
                 has_build,
+                must_pull: is_asked_for && !has_build,
                 source: Some(source),
             };
             let pinned = match self.pin_own_build(client, wanted).await? {
@@ -360,11 +374,17 @@ impl Plan {
         Ok(wanted.iter().map(|lookup| found[lookup].clone()).collect())
     }
 
-    /// Returns the declared image, the deployed image, and whether to resolve the tag.
-    fn lookup_of<'a>(&'a self, service: &'a compose::Service) -> (&'a str, &'a str, bool) {
+    fn lookup_of<'a>(&'a self, service: &'a compose::Service) -> Lookup<'a> {
         let before = self.services.get(&service.name).and_then(|service| service.spec.as_ref());
-        let image = before.and_then(container).map_or("", |c| &c.image);
-        (&service.image, image, self.resolves(service, before))
+
+        // `stack deploy` looks every tag up without being asked.
+        let is_always = self.options.pull.or(service.pull) == Some(Pull::Always);
+        Lookup {
+            image: &service.image,
+            before: before.and_then(container).map_or("", |c| &c.image),
+            resolves: self.resolves(service, before),
+            is_asked_for: is_always && self.options.dialect == Dialect::Compose,
+        }
     }
 
     /// Returns whether the service's tag must be resolved at the registry.

@@ -1,6 +1,6 @@
 //! Pins a service's image to the current digest of its tag, so that all nodes run the same image
-//! and a moved tag triggers an update. A failed lookup is only a warning, unless the registry
-//! reports an unknown tag that no node has either.
+//! and a moved tag triggers an update. A failed lookup fails the command if it was to bring a
+//! newer image. Otherwise it is a warning, because the image may exist only on the nodes.
 
 use docker_cli::spec::args::SpecArgs;
 use docker_cli::spec::build::container_mut;
@@ -74,6 +74,8 @@ pub struct Wanted<'a> {
     pub before: &'a str,
     /// Whether the project's file says how to build the image.
     pub has_build: bool,
+    /// Whether the user has asked for a pull, so that a copy on a node will not do.
+    pub must_pull: bool,
     /// The files from which the command runs, if it has any.
     pub source: Option<&'a DeploySource>,
 }
@@ -89,8 +91,8 @@ impl<'a> Wanted<'a> {
 /// Resolves an image's tag, unless the flags disable that.
 ///
 /// # Errors
-/// Fails if this node is not a manager, the tag does not exist, or it does not mean the build that
-/// the user may expect.
+/// Fails if this node is not a manager, the tag does not exist or cannot be brought up to date, or
+/// it does not mean the build that the user may expect.
 pub async fn image(client: &Client, wanted: Wanted<'_>, args: &SpecArgs) -> Result<Pinned> {
     let Wanted { image, before, .. } = wanted;
 
@@ -112,24 +114,28 @@ pub async fn image(client: &Client, wanted: Wanted<'_>, args: &SpecArgs) -> Resu
         return Ok(as_named);
     }
 
-    // Fall back to the current digest, because nodes that pulled by digest do not have the tag.
+    // A manager without an engine finds nothing. Keep the current digest then, because nodes that
+    // pulled by digest do not have the tag.
     let kept =
         is_pinned(before, image).then(|| Pinned { image: before.to_owned(), platforms: None });
     match look_up(client, image, args).await {
         Ok(found) if found.image.is_empty() => Ok(kept.unwrap_or(as_named)),
         Ok(found) => Ok(Pinned { image: found.image, platforms: Some(found.platforms) }),
         Err(why) if why.is(Refusal::NoManager) => Err(why),
+        Err(why) if kept.is_some() || wanted.must_pull => Err(CliError::Failed(format!(
+            "{why}; nothing was changed\n\
+             hint: a private image needs --with-registry-auth; to keep the image that runs, use \
+             --pull missing for compose, or --resolve-image changed for a stack"
+        ))),
         Err(why) => {
-            if kept.is_none() && image != before {
+            if image != before {
                 unknown_tag::check(client, image, &why).await?;
             }
 
-            let consequence = match &kept {
-                Some(_) => "the service keeps the one it has",
-                None => "each node finds out by itself, and they may run different ones",
-            };
-            out::note(&format!("warning: {why}; {consequence}"));
-            Ok(kept.unwrap_or(as_named))
+            out::note(&format!(
+                "warning: {why}; each node finds out by itself, and they may run different ones"
+            ));
+            Ok(as_named)
         }
     }
 }
