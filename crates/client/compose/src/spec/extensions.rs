@@ -1,4 +1,4 @@
-//! Declares our own `x-` keys, and warns where they are misplaced or misspelled. The Compose
+//! Declares our own `x-` keys, and refuses those that are misplaced or misspelled. The Compose
 //! specification lets a file have any such key anywhere, so nothing else would notice.
 
 use serde_json::Value;
@@ -128,8 +128,8 @@ fn visit(context: &Context<'_>, field: &Field<'_>, shape: &str) {
         if NAMED.contains(&shape) {
             visit(context, &value, &join(shape, "*"));
         } else if key.starts_with("x-") {
-            if let Some(warning) = warning(key, value.value, shape) {
-                context.warn(&value, warning);
+            if let Some(mistake) = mistake(key, value.value, shape) {
+                context.refuse_because(&value, mistake, "if the key is your own, rename it");
             }
         } else if !FREE_FORM.split(' ').any(|free| free == key) {
             visit(context, &value, &join(shape, key));
@@ -137,7 +137,8 @@ fn visit(context: &Context<'_>, field: &Field<'_>, shape: &str) {
     }
 }
 
-fn warning(key: &str, value: &Value, shape: &str) -> Option<String> {
+/// Says how a key misses one of ours. Such a key may be meant to close a port or to keep data.
+fn mistake(key: &str, value: &Value, shape: &str) -> Option<String> {
     // Mappings and lists at the top level hold YAML anchors, whatever they are called. The
     // exception is a mapping with `to`, which looks like the settings of `x-backup`.
     let is_anchor = shape == TOP && (value.is_array() || value.is_object());
@@ -146,8 +147,8 @@ fn warning(key: &str, value: &Value, shape: &str) -> Option<String> {
     }
 
     if let Some((_, Place { shapes, words, .. }, _)) = KEYS.iter().find(|(name, ..)| *name == key) {
-        let warning = format!("the key has no effect here; it belongs {words}");
-        return (!shapes.contains(&shape)).then_some(warning);
+        let mistake = format!("the key has no effect here; it belongs {words}");
+        return (!shapes.contains(&shape)).then_some(mistake);
     }
 
     let key = key.to_lowercase().replace('_', "-");

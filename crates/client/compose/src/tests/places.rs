@@ -19,6 +19,17 @@ pub(super) fn stack(file: &str) -> Stack {
     load(file, &Options::default()).unwrap_or_else(|error| panic!("{error}"))
 }
 
+/// Returns the keys that a file is refused for, each with its cause.
+pub(super) fn refused_keys(loaded: Result<Stack, ComposeError>) -> Vec<String> {
+    match loaded {
+        Ok(_) => Vec::new(),
+        Err(ComposeError::Unsupported(problems)) => {
+            problems.iter().map(|problem| format!("{}: {}", problem.path, problem.why)).collect()
+        }
+        Err(error) => panic!("{error}"),
+    }
+}
+
 /// Describes each mount as `SERVICE:TARGET`, followed by `bind` or by our labels of the volume.
 pub(super) fn mounts(stack: &Stack) -> Vec<String> {
     let mut lines = Vec::new();
@@ -371,9 +382,8 @@ fn contradictions_and_unknown_values_are_refused() {
 }
 
 #[test]
-fn misplaced_and_misspelled_keys_get_a_warning_and_other_keys_do_not() {
-    let mut stack = stack(
-        "
+fn misplaced_and_misspelled_keys_are_refused_and_other_keys_are_not() {
+    let file = "
 x-routes: [an-anchor]
 x-backups: nas
 services:
@@ -385,23 +395,33 @@ services:
     deploy: {x-shedule: '@daily'}
     volumes:
       - {type: volume, source: v, target: /v, volume: {x-pin: true}, x-exlcusive: true}
-      - {type: bind, source: /dev/dri, target: /d, x-pin: true}
 volumes:
-  v: {x-Copies: one, x-owner: me}",
-    );
-    stack.warnings.sort();
-    assert_warns(
-        &stack,
-        &[
-            "deploy.x-shedule: unknown key; did you mean x-schedule?",
-            "volumes[0].volume.x-pin: the key has no effect here",
-            "volumes[0].x-exlcusive: unknown key; did you mean x-exclusive?",
-            "volumes[1]: its x- keys have no effect",
-            "x-pin.x-backup: the key has no effect here; it belongs on a volume",
-            "v.x-Copies: unknown key; did you mean x-copies?",
-            "x-backups: unknown key; did you mean x-backup?",
-        ],
-    );
+  v: {x-Copies: one, x-owner: me}";
+    let expected = [
+        "deploy.x-shedule: unknown key; did you mean x-schedule?",
+        "volumes[0].volume.x-pin: the key has no effect here",
+        "volumes[0].x-exlcusive: unknown key; did you mean x-exclusive?",
+        "x-pin.x-backup: the key has no effect here; it belongs on a volume",
+        "v.x-Copies: unknown key; did you mean x-copies?",
+        "x-backups: unknown key; did you mean x-backup?",
+    ];
+
+    for dialect in [Dialect::Compose, Dialect::Stack] {
+        let options = Options { dialect, name: Some("shop".into()), ..Options::default() };
+        let mut refused = refused_keys(load(file, &options));
+        refused.sort();
+        assert_eq!(refused.len(), expected.len(), "{refused:#?}");
+        for (refusal, part) in refused.iter().zip(expected) {
+            assert!(refusal.contains(part), "{refusal}");
+        }
+    }
+}
+
+#[test]
+fn a_key_on_a_mount_without_data_gets_a_warning() {
+    let mount = "{type: bind, source: /dev/dri, target: /d, x-pin: true}";
+    let stack = stack(&format!("services: {{web: {{IMAGE, volumes: [{mount}]}}}}"));
+    assert_warns(&stack, &["volumes[0]: its x- keys have no effect"]);
 }
 
 #[test]

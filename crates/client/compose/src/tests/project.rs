@@ -232,7 +232,7 @@ fn a_schedule_makes_a_job_unless_the_file_names_another_mode() {
 }
 
 #[test]
-fn another_form_of_one_of_our_keys_gets_a_warning() {
+fn another_form_of_one_of_our_keys_is_refused() {
     for (key, meant) in [
         ("x-copy", Some("x-copies")),
         ("x-copys", Some("x-copies")),
@@ -242,9 +242,9 @@ fn another_form_of_one_of_our_keys_gets_a_warning() {
         ("x-pinhole", None),
     ] {
         let file = format!("  web: {{image: a}}\nvolumes: {{v: {{{key}: 1}}}}");
-        let warnings = stack(&Dir::with(&[]), &file).unwrap().warnings;
+        let refused = super::places::refused_keys(stack(&Dir::with(&[]), &file));
         let expected =
             meant.map(|name| format!("volumes.v.{key}: unknown key; did you mean {name}?"));
-        assert_eq!(warnings, Vec::from_iter(expected));
+        assert_eq!(refused, Vec::from_iter(expected));
     }
 }

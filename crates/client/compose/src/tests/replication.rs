@@ -2,7 +2,7 @@
 
 use types::replication::Replication;
 
-use super::places::{load, mounts, stack};
+use super::places::{load, mounts, refused_keys, stack};
 use crate::{ComposeError, Dialect, Options, Stack};
 
 fn in_both_dialects() -> [Options; 2] {
@@ -121,7 +121,7 @@ fn a_volume_that_has_lost_its_key_keeps_its_labels() {
 }
 
 #[test]
-fn a_misspelled_or_misplaced_key_is_reported() {
+fn a_misspelled_or_misplaced_key_is_refused() {
     let file = "
 services: {db: {IMAGE, x-replicated: 1G, volumes: ['a:/a', 'b:/b']}}
 volumes: {a: {x-replication: 1G}, b: {x-replicate: 1G}}
@@ -132,7 +132,7 @@ volumes: {a: {x-replication: 1G}, b: {x-replicate: 1G}}
         "volumes.a.x-replication: unknown key; did you mean x-replicated?",
         "volumes.b.x-replicate: unknown key; did you mean x-replicated?",
     ];
-    assert_eq!(stack(file).warnings, expected);
+    assert_eq!(refused_keys(load(file, &Options::default())), expected);
 }
 
 /// Describes the service labels that stand for the top-level key.
