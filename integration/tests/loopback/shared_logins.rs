@@ -79,10 +79,15 @@ fn a_namesake_never_gets_the_logins_of_a_site_that_is_deployed_again() -> Result
     let login = file("auth", "");
 
     compose(&cluster, "sso", &login, UP)?;
-    assert_has(compose(&cluster, "wiki", &site("auth"), UP)?, "means service sso_auth outside");
-    wait_output(&cluster, "route ls --format {{.Login}}", "sso_auth")?;
+    let refusal = compose(&cluster, "wiki", &site("auth"), UP).expect_err("nothing is guessed");
+    assert_has(format!("{refusal:#}"), "cannot be assumed to mean service sso_auth");
 
-    wait_output(&cluster, "alert ls", "means service sso_auth outside")?;
+    // A confirmation outlasts its label.
+    let confirmed =
+        site("auth").replace("x-routes", "labels: {swarmctl.login.auth: sso_auth}, x-routes");
+    compose(&cluster, "wiki", &confirmed, UP)?;
+    compose(&cluster, "wiki", &site("auth"), UP)?;
+    wait_output(&cluster, "route ls --format {{.Login}}", "sso_auth")?;
 
     compose(&cluster, "other", &login, UP)?;
     wait_output(&cluster, "alert ls", "not other_auth")?;

@@ -11,7 +11,6 @@ use control::service;
 use control::service::{ServiceUpdate, rollback};
 use control_base::error::ControlError;
 use control_base::lookup::service_named;
-use ingress_rules::auth_service::bindings;
 use types::entropy::SeededEntropy;
 use types::message::CHANGE_REJECTED;
 use types::message::update_rolled_back;
@@ -113,14 +112,6 @@ impl<'a> Editor<'a> {
 
         let first_change = self.draft.changes().len();
         access::authorize(&mut draft, self.draft.state(), first_change, &self.principal)?;
-
-        // Which services a login URL may mean depends on the owner, which is recorded by now.
-        if let (index, Edit::Deploy(_)) = edit
-            && let Some(service) = service_named(draft.state(), &release.members[*index].name)
-        {
-            let id = service.id;
-            bindings::bind_deployed(&mut draft, id)?;
-        }
         self.draft = draft;
         Ok(())
     }

@@ -1,9 +1,9 @@
 //! Tells the leader of the login services that a file has and a deploy leaves out, so that it
-//! binds no namesake in their place.
+//! waits for them instead of asking the user about a namesake.
 
 use std::collections::BTreeSet;
 
-use types::ingress::guards::{AWAITED_ALIASES_LABEL, AWAITED_LOGINS_LABEL};
+use types::ingress::guards::AWAITED_LOGINS_LABEL;
 
 use crate::plan::{Plan, decode_declared};
 
@@ -20,28 +20,19 @@ fn label_awaited(stack: &mut compose::Stack, deployed: &BTreeSet<&str>) {
     let is_absent = |name: &&String| !is_selected(name) && !deployed.contains(name.as_str());
 
     let prefix = format!("{}_", stack.name);
-    let mut names = BTreeSet::new();
-    let mut aliases = BTreeSet::new();
-    for absent in stack.declared.iter().filter(is_absent) {
-        names.extend(absent.strip_prefix(&prefix).map(str::to_lowercase));
-        aliases.extend(stack.aliases.get(absent).into_iter().flatten().map(|a| a.to_lowercase()));
-    }
+    let absent = stack.declared.iter().filter(is_absent);
+    let names: BTreeSet<_> =
+        absent.filter_map(|name| name.strip_prefix(&prefix)).map(str::to_lowercase).collect();
 
     for service in &mut stack.services {
         // The check of the plan reports an invalid spec.
         let Ok(spec) = decode_declared(&service.spec) else { continue };
 
-        // A host may name the network too, as in `auth.proxy`.
         let hosts = ingress_rules::auth_service::defined_hosts(&spec);
-        let asked: BTreeSet<_> =
-            hosts.iter().filter_map(|host| host.split('.').next()).map(str::to_owned).collect();
-
-        for (label, absent) in [(AWAITED_LOGINS_LABEL, &names), (AWAITED_ALIASES_LABEL, &aliases)] {
-            let awaited: Vec<_> = asked.intersection(absent).map(String::as_str).collect();
-            if !awaited.is_empty() {
-                let labels = &mut service.spec.annotations.get_or_insert_default().labels;
-                labels.insert(label.to_owned(), awaited.join(","));
-            }
+        let awaited: Vec<_> = hosts.intersection(&names).map(String::as_str).collect();
+        if !awaited.is_empty() {
+            let labels = &mut service.spec.annotations.get_or_insert_default().labels;
+            labels.insert(AWAITED_LOGINS_LABEL.to_owned(), awaited.join(","));
         }
     }
 }
@@ -52,17 +43,13 @@ mod tests {
 
     use super::*;
 
-    /// Returns both labels of a site that asks a host, in a deploy that leaves `auth` out.
-    fn labels(host: &str, deployed: &[&str]) -> [String; 2] {
+    /// Returns the label of a site that asks a host, in a deploy that leaves `auth` out.
+    fn label(host: &str, deployed: &[&str]) -> Option<String> {
         let file = format!(
             "name: wiki
 services:
   web: {{image: a, x-routes: ['a.test:80,forward-auth=http://{host}/']}}
-  auth:
-    image: a
-    profiles: [later]
-    container_name: gate
-    networks: {{default: {{aliases: [SSO]}}}}
+  auth: {{image: a, profiles: [later]}}
 "
         );
         let dir = tempfile::tempdir().unwrap();
@@ -73,23 +60,13 @@ services:
 
         label_awaited(&mut stack, &deployed.iter().copied().collect());
         let labels = &stack.services[0].spec.annotations.as_ref().unwrap().labels;
-        [AWAITED_LOGINS_LABEL, AWAITED_ALIASES_LABEL]
-            .map(|label| labels.get(label).cloned().unwrap_or_default())
+        labels.get(AWAITED_LOGINS_LABEL).cloned()
     }
 
     #[test]
-    fn a_service_that_is_left_out_is_awaited_under_each_of_its_names() {
-        assert_eq!(labels("auth", &[]), ["auth", ""]);
-        assert_eq!(labels("auth.proxy", &[]), ["auth", ""]);
-        assert_eq!(labels("sso", &[]), ["", "sso"]);
-        assert_eq!(labels("gate.proxy", &[]), ["", "gate"]);
-    }
-
-    #[test]
-    fn neither_a_deployed_service_nor_one_of_another_file_is_awaited() {
-        for host in ["auth", "sso"] {
-            assert_eq!(labels(host, &["wiki_auth"]), ["", ""]);
-        }
-        assert_eq!(labels("other", &[]), ["", ""]);
+    fn only_a_service_of_the_file_that_is_not_deployed_is_awaited() {
+        assert_eq!(label("auth", &[]).as_deref(), Some("auth"));
+        assert_eq!(label("auth", &["wiki_auth"]), None);
+        assert_eq!(label("other", &[]), None);
     }
 }

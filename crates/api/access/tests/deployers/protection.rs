@@ -112,11 +112,28 @@ impl World {
         world
     }
 
-    /// Creates a service as a release does, and runs a task of it.
+    /// Stored by 0.7.0, a short name that would now wait is bound to the namesake in stack `sso`.
+    fn with_guesses(specs: impl IntoIterator<Item = ServiceSpec>) -> Self {
+        let mut world = Self::with_entry_node();
+        for spec in specs {
+            let name = spec.annotations.name.clone();
+            world.launch(spec);
+
+            let mut service = Service::clone(&world.service(&name));
+            for (host, binding) in &mut service.guards.bindings {
+                if binding.bound().is_none() {
+                    binding.service = format!("sso_{}", host.trim_end_matches(".proxy"));
+                    binding.is_guess = true;
+                }
+            }
+            world.store(Action::Update(service.into()));
+        }
+        world
+    }
+
+    /// Creates a service, and runs a task of it.
     fn launch(&mut self, spec: ServiceSpec) -> TaskId {
         let service = self.create(&ADMIN, spec).unwrap();
-        self.edit(&ADMIN, |draft, _| auth_service::bindings::bind_deployed(draft, service.id))
-            .unwrap();
         self.run_current_spec(service.name())
     }
 
@@ -192,14 +209,14 @@ fn dry_run(mut checker: Checker, spec: &ServiceSpec) -> pb::CheckChangesResponse
 
 #[test]
 fn a_deploy_names_the_entry_node_that_cannot_learn_of_its_login() {
-    let world = World::running([plain("auth")]);
+    let world = World::running([plain("sso_auth")]);
     let is_named = |spec: &ServiceSpec, disconnected: &[NodeId]| {
         let checker = Checker::new(&world.state, Timestamp::ZERO)
             .with_disconnected_nodes(disconnected.iter().copied().collect());
         dry_run(checker, spec).warnings.concat().contains(&world.state.node_name(NodeId::MIN))
     };
 
-    let protected = site_asking("wiki", "", "auth");
+    let protected = site_asking("wiki", "", "sso_auth");
     assert!(is_named(&protected, &[NodeId::MIN]));
     assert!(is_named(&member("sso_server", "", &[SSO]), &[NodeId::MIN]));
     assert!(!is_named(&protected, &[]));

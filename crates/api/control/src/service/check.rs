@@ -11,7 +11,6 @@ use std::sync::Arc;
 use access::Principal;
 use admission::{Author, Review};
 use cluster_state::{Draft, Record, State, Table};
-use ingress_rules::auth_service::bindings;
 use prost::Message;
 use types::entropy::SeededEntropy;
 use types::{ConfigSpec, NetworkSpec, NodeId, SecretSpec, ServiceId, ServiceSpec, Timestamp};
@@ -139,7 +138,6 @@ impl Checker {
         if !self.answer.refusals.is_empty() {
             return self.answer;
         }
-        self.bind_logins();
         self.check_routes();
         self.report_consequences();
         self.suggest_members();
@@ -155,18 +153,6 @@ impl Checker {
             Err(refusal) => self.answer.refusals.push(refusal.to_string()),
         }
         self.answer
-    }
-
-    /// Binds login services as the release will, which leaves unchanged services alone.
-    fn bind_logins(&mut self) {
-        for id in &self.services {
-            let spec_in = |state: &State| state.services().get(*id).map(|s| s.spec.clone());
-            if spec_in(&self.initial) != spec_in(self.draft.state())
-                && let Err(error) = bindings::bind_deployed(&mut self.draft, *id)
-            {
-                self.answer.refusals.push(error.to_string());
-            }
-        }
     }
 
     fn suggest_members(&mut self) {

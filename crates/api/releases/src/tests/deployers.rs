@@ -261,7 +261,7 @@ fn no_namesake_answers_for_a_login_service_that_the_release_has_yet_to_create() 
 }
 
 #[test]
-fn only_a_deploy_binds_a_namesake_outside_the_stack_and_no_rollback_moves_it() {
+fn neither_a_deploy_nor_a_rollback_binds_a_namesake_outside_the_stack() {
     let mut shop = Shop::new();
     let settings = IngressSettings { http_port: 80, https_port: 443, ..Default::default() };
     shop.edit(&ADMIN, |draft, entropy| control::ingress::enable(draft, settings, entropy)).unwrap();
@@ -276,7 +276,7 @@ fn only_a_deploy_binds_a_namesake_outside_the_stack_and_no_rollback_moves_it() {
     let route = "a.test:80,forward-auth=http://auth/".parse().unwrap();
     web.options.routes.insert("site".to_owned(), route);
     let first = shop.deploy(&[web]).number;
-    assert_eq!(bound(&shop), "auth");
+    assert_eq!(bound(&shop), "");
 
     let mut without_web = shop.request(&[spec("worker", "app:1")]);
     without_web.remove.push("shop_web".to_owned());
@@ -286,7 +286,7 @@ fn only_a_deploy_binds_a_namesake_outside_the_stack_and_no_rollback_moves_it() {
 
     shop.roll_back(&ADMIN, first).unwrap();
     shop.finish();
-    assert_eq!(bound(&shop), "auth");
+    assert_eq!(bound(&shop), "");
 }
 
 #[test]

@@ -95,8 +95,6 @@ pub struct Stack {
     pub(crate) undecided: Vec<crate::Problem>,
     /// The names in the cluster of all services in the files, whether selected or not.
     pub declared: BTreeSet<String>,
-    /// The network aliases that the files give to each of these services.
-    pub aliases: BTreeMap<String, BTreeSet<String>>,
     /// The `image` of those that have a `build` section, even if the dialect does not build.
     pub built_images: BTreeSet<String>,
     /// Whether an admin has read the files with a stored variable that a deployer has set.
@@ -232,7 +230,6 @@ impl Stack {
             meanings: notes.meanings,
             undecided: notes.undecided,
             declared,
-            aliases: declared::aliases(&context)?,
             built_images: declared::built_images(&context)?,
             has_unapproved_variables: host.has_restricted(),
             ignored: notes.ignored,

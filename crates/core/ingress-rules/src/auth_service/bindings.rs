@@ -4,8 +4,7 @@
 //! new URL ──> waiting ──> bound ──> former ──> bound again, to the same service
 //! ```
 //!
-//! [`follow`] runs after every change of a service, and binds what is certain. Only
-//! [`bind_deployed`] gives a host its first meaning outside its stack.
+//! [`follow`] runs after every change of a service, and binds what is certain or stated.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +14,7 @@ use types::ingress::guards::{Binding, Logins};
 use types::{Service, ServiceId};
 
 use super::lookup::Lookup;
-use super::{
-    Resolver, Scope, borrowed, defined_hosts, former, hosts_of, is_service_name, served_hosts,
-    settings,
-};
+use super::{Scope, borrowed, former, hosts_of, is_service_name, served_hosts};
 use crate::Result;
 
 /// Updates the bindings after a service was created, updated or removed. `before` is the state
@@ -40,43 +36,6 @@ pub fn follow(draft: &mut Draft, before: &State, changed: ServiceId) -> Result<(
         change.rebind(draft, definer)?;
     }
     borrowed::follow(draft, before)
-}
-
-/// Binds the waiting hosts that a deployed service defines or asks to their only candidates. The
-/// caller must have the whole file in the draft or in an active release, and show the result.
-pub fn bind_deployed(draft: &mut Draft, id: ServiceId) -> Result<()> {
-    let state = draft.state().clone();
-    let Some(service) = state.services().get(id) else { return Ok(()) };
-    let deployed = Scope::of(service);
-    let resolver = Resolver::new(&state);
-
-    let defined = defined_hosts(&service.spec).into_iter();
-    let mut urls: Vec<_> = defined.map(|host| (deployed, host)).collect();
-    for route in service.spec.options.routes.values() {
-        for login in settings(route) {
-            let definers = resolver.definers(deployed, route, &login.host).into_iter();
-            urls.extend(definers.map(|definer| (definer, login.host.clone())));
-        }
-    }
-
-    for (definer, host) in urls {
-        let lookup = Lookup::new(&state, definer);
-        let is_waiting = definer.binding(&state, &host).is_some_and(|b| b.bound().is_none());
-
-        // A deployer does not decide what an admin's middleware means.
-        if is_waiting
-            && lookup.owner(definer) == lookup.owner(deployed)
-            && let Some(name) = lookup.resolve(&host).or_else(|| lookup.guess(&host))
-            && let Some(current) =
-                definer.id.and_then(|id| draft.state().services().get(id).cloned())
-        {
-            let mut bindings = current.guards.bindings.clone();
-            let is_guess = lookup.is_new_guess(&host, &name);
-            bindings.insert(host, Binding { service: name, since: state.time(), is_guess });
-            store(draft, &current, bindings)?;
-        }
-    }
-    Ok(())
 }
 
 /// Gives a service these bindings, unless it has them.
@@ -157,9 +116,7 @@ impl<'a> ServiceChange<'a> {
             if let Some(service) = self.service_for(definer, &host, &earlier)
                 && bindings.get(&host).is_none_or(|binding| binding.service != service)
             {
-                // A URL from before there were bindings keeps the service that it has been asking.
-                let is_guess = earlier.get(&host) != Some(&service)
-                    && self.lookup(definer).is_new_guess(&host, &service);
+                let is_guess = self.lookup(definer).is_former_guess(&host, &service);
                 bindings.insert(host, Binding { service, since: self.after.time(), is_guess });
             }
         }
@@ -181,10 +138,7 @@ impl<'a> ServiceChange<'a> {
             return Some(name.to_owned());
         }
 
-        let old = self.before.services().get(definer.id);
-        let is_new = old.is_none_or(|old| !hosts_of(old).contains(host));
-        let found = if is_new { lookup.for_new_url(host) } else { lookup.certain(host) };
         let may_be_service = is_service_name(host) || !lookup.candidates(host).is_empty();
-        found.or_else(|| may_be_service.then(String::new))
+        lookup.certain(host).or_else(|| may_be_service.then(String::new))
     }
 }

@@ -1,4 +1,4 @@
-//! Keeps the bindings of removed services and URLs, so that deploying them again guesses nothing.
+//! Keeps the bindings of removed services and URLs, for when they are deployed again.
 
 use cluster_state::{Action, Diff, Draft, State};
 use control_base::crud;
@@ -13,7 +13,7 @@ use crate::Result;
 /// Each change of the ingress rewrites all of them.
 const FORMER_BINDINGS_MAX: usize = 1_000;
 
-pub(super) fn all(state: &State) -> impl Iterator<Item = &FormerBinding> {
+fn all(state: &State) -> impl Iterator<Item = &FormerBinding> {
     state.ingress().into_iter().flat_map(|ingress| &ingress.former_bindings)
 }
 

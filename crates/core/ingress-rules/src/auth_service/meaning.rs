@@ -5,20 +5,19 @@
 //! 1. The service that the user has *stated* in a label.
 //! 2. The bound service, also if a former service with the definer's name had the binding.
 //! 3. The *certain* one: a service of the definer's own file, or one with this full name.
-//! 4. The only *candidate* outside the stack. This is a guess, so only a deploy may make it: that
-//!    knows the whole file, and shows the result. Once it is made, it holds for the whole stack.
+//!
+//! Any other service with that name or alias is only a *candidate*. It may be unrelated, and let
+//! everybody in, so it is never chosen for the user.
 
 use std::collections::BTreeSet;
 
 use cluster_state::Record;
 use types::ServiceSpec;
-use types::ingress::guards::{
-    AWAITED_ALIASES_LABEL, AWAITED_LOGINS_LABEL, Binding, LOGIN_LABEL_PREFIX,
-};
+use types::ingress::guards::{AWAITED_LOGINS_LABEL, Binding, LOGIN_LABEL_PREFIX};
 use types::release::Release;
 
 use super::lookup::Lookup;
-use super::{Scope, defined_hosts, former, hosts_of, is_service_name};
+use super::{Scope, former, hosts_of, is_service_name};
 
 impl<'a> Lookup<'a> {
     /// Returns the name of the service that a host means. It may not exist.
@@ -30,13 +29,10 @@ impl<'a> Lookup<'a> {
             return self.permitted(name, host);
         }
 
-        if self.definer.binding(self.state, host).is_some() {
-            self.certain(host)
-        } else if self.predates_bindings(host) {
-            self.awaited(host).or_else(|| Some(self.find(host)?.name().to_owned()))
-        } else {
-            self.for_new_url(host)
+        if self.definer.binding(self.state, host).is_none() && self.predates_bindings(host) {
+            return self.awaited(host).or_else(|| Some(self.find(host)?.name().to_owned()));
         }
+        self.certain(host)
     }
 
     /// Returns the service that a label of the definer names for a host.
@@ -68,26 +64,6 @@ impl<'a> Lookup<'a> {
         stored.is_some_and(|service| hosts_of(service).contains(host))
     }
 
-    /// Returns the service for a URL that the definer has just been given, by any client.
-    ///
-    /// A service outside any stack has no file, so the command that changes it counts as its
-    /// deploy.
-    pub(super) fn for_new_url(&self, host: &str) -> Option<String> {
-        let may_guess = || self.definer.stack().is_none() || self.is_decided_in_stack(host);
-        self.certain(host).or_else(|| if may_guess() { self.guess(host) } else { None })
-    }
-
-    /// Returns whether an earlier deploy has bound a host for the stack, and the file still relies
-    /// on that. A stated service says nothing about what else the file has.
-    fn is_decided_in_stack(&self, host: &str) -> bool {
-        let services = self.state.services().iter().map(|service| Scope::of(service));
-        services.filter(|other| other.stack() == self.definer.stack()).any(|other| {
-            other.binding(self.state, host).and_then(Binding::bound).is_some()
-                && Lookup::new(self.state, other).stated(host).is_none()
-                && defined_hosts(other.spec).contains(host)
-        })
-    }
-
     /// Returns the service that a host means beyond doubt.
     pub(super) fn certain(&self, host: &str) -> Option<String> {
         if let Some(name) = self.awaited(host) {
@@ -99,18 +75,6 @@ impl<'a> Lookup<'a> {
             || is_full_name(host, name)
             || (self.is_plain_name(host, name) && self.candidates(host).len() == 1);
         is_certain.then(|| name.to_owned())
-    }
-
-    /// Returns the only candidate, unless there is a sign that the host means another service.
-    pub(super) fn guess(&self, host: &str) -> Option<String> {
-        let mut candidates = self.candidates(host);
-        let name = candidates.pop_first()?;
-        let short_name = host.split_once('.').map_or(host, |(name, _network)| name);
-        let is_undisputed = candidates.is_empty()
-            && self.awaited(short_name).is_none()
-            && !self.is_awaited_alias(short_name)
-            && self.bound_in_stack(host).all(|other| other == name);
-        is_undisputed.then_some(name)
     }
 
     /// Returns the other services that a host could mean, if they make its binding doubtful.
@@ -139,22 +103,12 @@ impl<'a> Lookup<'a> {
             && !self.is_plain_name(host, name)
     }
 
-    /// Returns whether a new binding of a host is a guess that the user has yet to confirm. It is
-    /// not if the stack has, or has had, the same binding with a confirmation.
-    pub(super) fn is_new_guess(&self, host: &str, name: &str) -> bool {
-        if name.is_empty() {
-            return false;
-        }
-
-        let stack = self.definer.stack();
-        let services = self.state.services().iter();
-        let is_confirmed = services
-            .filter(|service| stack.is_some() && Scope::of(service).stack() == stack)
-            .filter_map(|service| service.guards.bindings.get(host))
-            .any(|binding| binding.service == name && !binding.is_guess);
-        let was_confirmed = former::find(self.state, self.definer, host)
-            .is_some_and(|former| former.service == name && !former.is_guess);
-        self.is_guess(host, name) && !is_confirmed && !was_confirmed
+    /// Returns whether a binding returns that an earlier release has guessed, and nobody has
+    /// confirmed.
+    pub(super) fn is_former_guess(&self, host: &str, name: &str) -> bool {
+        let former = former::find(self.state, self.definer, host);
+        self.is_guess(host, name)
+            && former.is_some_and(|former| former.service == name && former.is_guess)
     }
 
     /// Returns whether a service is the definer, or belongs to its stack.
@@ -183,27 +137,10 @@ impl<'a> Lookup<'a> {
             return None;
         }
 
-        let is_in_file = self.is_listed(AWAITED_LOGINS_LABEL, host)
+        let left_out = self.definer.spec.annotations.labels.get(AWAITED_LOGINS_LABEL);
+        let is_in_file = left_out.is_some_and(|hosts| hosts.split(',').any(|known| known == host))
             || self.released_specs().any(|spec| spec.annotations.name.eq_ignore_ascii_case(&name));
         is_in_file.then_some(name)
-    }
-
-    /// Returns whether the definer's file has a service with this alias that the cluster does not.
-    fn is_awaited_alias(&self, alias: &str) -> bool {
-        let mut attachments = self
-            .released_specs()
-            .filter(|spec| self.state.services().by_name(&spec.annotations.name).next().is_none())
-            .flat_map(ServiceSpec::attachments);
-        let is_alias = |known: &String| known.eq_ignore_ascii_case(alias);
-
-        self.is_listed(AWAITED_ALIASES_LABEL, alias)
-            || attachments.any(|network| network.aliases.iter().any(is_alias))
-    }
-
-    /// Returns whether a label of the definer has a name in its list.
-    fn is_listed(&self, label: &str, name: &str) -> bool {
-        let list = self.definer.spec.annotations.labels.get(label);
-        list.is_some_and(|list| list.split(',').any(|known| known == name))
     }
 
     /// Returns the specs of the release that is under way in the definer's stack.
@@ -211,18 +148,6 @@ impl<'a> Lookup<'a> {
         let releases = self.definer.stack().map(|stack| self.state.releases_of(stack));
         let active = releases.into_iter().flatten().find(|release| Release::is_active(release));
         active.into_iter().flat_map(|release| &release.members).filter_map(|m| m.spec.as_deref())
-    }
-
-    /// Returns what a host means or has meant for the stack's services. One may have been renamed.
-    fn bound_in_stack(&self, host: &str) -> impl Iterator<Item = &str> {
-        let stack = self.definer.stack();
-        let services = self.state.services().iter();
-        let current = services
-            .filter(move |service| stack.is_some() && Scope::of(service).stack() == stack)
-            .filter_map(move |service| service.guards.bindings.get(host)?.bound());
-        let former = former::all(self.state)
-            .filter(move |binding| Some(&binding.stack) == stack && binding.host == host);
-        current.chain(former.map(|binding| binding.service.as_str()))
     }
 }
 

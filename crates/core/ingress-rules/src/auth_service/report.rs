@@ -47,7 +47,7 @@ impl Resolver<'_> {
         })
     }
 
-    /// Describes a login service that a route asks on a guess that nobody has confirmed.
+    /// Describes a login service that a route asks on the guess of an earlier release.
     pub fn guess(&self, user: Scope<'_>, route: &Route) -> Option<String> {
         settings(route).into_iter().find_map(|login| {
             let host = &login.host;
@@ -66,7 +66,7 @@ impl Resolver<'_> {
             || self.doubt(user, route).is_some()
     }
 
-    /// Describes a route that could be served only by a guess that a deploy must not make.
+    /// Describes a route that could be served only by a guess.
     pub(super) fn forbidden_guess(&self, user: Scope<'_>, route: &Route) -> Option<String> {
         settings(route).into_iter().find_map(|login| {
             match self.resolution(user, route, &login.host) {

@@ -1,6 +1,6 @@
 //! The user learns which login service a route asks, and where that is in doubt.
 
-use super::logins::{deploy, on_network, protected, remove, store, with_portal};
+use super::logins::{on_network, protected, remove, store, store_with_guess, with_portal};
 use super::*;
 use crate::auth_service::{Resolver, Scope};
 
@@ -31,7 +31,7 @@ pub(super) fn report(world: &World, name: &str) -> Report {
 #[test]
 fn a_login_service_of_the_same_stack_is_reported_only_while_it_is_missing() {
     let mut world = with_ingress();
-    deploy(&mut world, protected("shop_web", "auth"));
+    store(&mut world, protected("shop_web", "auth"));
     assert!(
         report(&world, "shop_web").problem.unwrap().starts_with("there is no service \"auth\"")
     );
@@ -49,7 +49,7 @@ fn a_login_service_of_the_same_stack_is_reported_only_while_it_is_missing() {
 fn a_guess_is_named_with_the_way_to_confirm_it() {
     let (mut world, network) = with_portal();
 
-    deploy(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
+    store_with_guess(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
 
     let guess = "for forward authentication, \"auth\" means service sso_portal outside the \
                  stack; to confirm or change that, write the full name of the right service in \
@@ -79,7 +79,7 @@ fn a_route_that_waits_names_its_candidates() {
 #[test]
 fn a_later_namesake_is_a_doubt_but_gets_no_logins() {
     let (mut world, network) = with_portal();
-    deploy(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
+    store_with_guess(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
 
     store(&mut world, on_network(service("blog_login"), network, "auth"));
 

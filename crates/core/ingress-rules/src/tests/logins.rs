@@ -20,7 +20,6 @@ pub(super) fn on_network(spec: ServiceSpec, network: NetworkId, alias: &str) -> 
     spec.with(|spec| spec.task.networks.push(attachment))
 }
 
-/// Stores a spec as any client can, without the deploy of a whole file.
 pub(super) fn store(world: &mut World, spec: ServiceSpec) -> ServiceId {
     let before = world.state.clone();
     let id = world.deploy(spec);
@@ -28,10 +27,20 @@ pub(super) fn store(world: &mut World, spec: ServiceSpec) -> ServiceId {
     id
 }
 
-pub(super) fn deploy(world: &mut World, spec: ServiceSpec) -> ServiceId {
+/// Stored by 0.7.0, a short name that would now wait is bound to `sso_portal` on a guess.
+fn guess(world: &mut World, id: ServiceId) {
+    let mut service = types::Service::clone(world.state.services().get(id).unwrap());
+    for binding in service.guards.bindings.values_mut().filter(|b| b.bound().is_none()) {
+        binding.service = "sso_portal".to_owned();
+        binding.is_guess = true;
+    }
+    let update = cluster_state::Action::Update(service.into());
+    world.write(|draft| control_base::crud::run(draft, update)).unwrap();
+}
+
+pub(super) fn store_with_guess(world: &mut World, spec: ServiceSpec) {
     let id = store(world, spec);
-    world.write(|draft| bindings::bind_deployed(draft, id)).unwrap();
-    id
+    guess(world, id);
 }
 
 pub(super) fn remove(world: &mut World, name: &str) {
@@ -73,46 +82,46 @@ fn a_service_of_the_same_file_wins_and_its_node_opens_the_port_of_the_login() {
 }
 
 #[test]
-fn a_deploy_guesses_only_an_undisputed_service_of_another_stack() {
-    let (mut world, network) = with_portal();
-    let web = on_network(protected("shop_web", "auth"), network, "web");
+fn the_only_candidate_in_another_stack_is_not_asked_until_the_user_names_it() {
+    let (world, network) = with_portal();
+    let label = format!("{LOGIN_LABEL_PREFIX}auth");
+    let outcome = |site: ServiceSpec| {
+        let mut after = world.clone();
+        let name = site.annotations.name.clone();
+        store(&mut after, on_network(site, network, "web"));
+        (asked(&after), Deploy::new(&world.state, &after.state).refusals(&after.service(&name)))
+    };
 
-    let mut disputed = world.clone();
-    store(&mut disputed, on_network(service("blog_login"), network, "auth"));
-    deploy(&mut disputed, web.clone());
-    assert_eq!(asked(&disputed), None);
+    for (name, host) in [("shop_web", "auth"), ("shop_web", "auth.shared"), ("web", "auth")] {
+        let (login, refusals) = outcome(protected(name, host));
+        assert_eq!(login, None, "{name}, {host}");
+        assert!(refusals[0].contains("cannot be assumed to mean service sso_portal"));
+    }
 
-    let mut awaited = world.clone();
-    awaited.add_release("shop", &[web.clone(), on_network(service("shop_sso"), network, "auth")]);
-    deploy(&mut awaited, web.clone());
-    assert_eq!(asked(&awaited), None);
-
-    let mut unconnected = world.clone();
-    deploy(&mut unconnected, protected("shop_web", "auth"));
-    assert_eq!(asked(&unconnected), None);
-
-    deploy(&mut world, web);
-    assert_eq!(asked(&world).as_deref(), Some("sso_portal"));
+    let stated = protected("shop_web", "auth").with_label(&label, "sso_portal");
+    for site in [protected("shop_web", "sso_portal"), stated] {
+        assert_eq!(outcome(site), (Some("sso_portal".to_owned()), Vec::new()));
+    }
 }
 
 #[test]
 fn a_binding_outlasts_both_services_and_only_a_label_changes_it() {
     let (mut world, network) = with_portal();
     let web = on_network(protected("shop_web", "auth"), network, "web");
-    deploy(&mut world, web.clone());
+    store_with_guess(&mut world, web.clone());
 
     remove(&mut world, "sso_portal");
     store(&mut world, on_network(service("blog_login"), network, "auth"));
     assert_eq!(asked(&world), None);
 
     remove(&mut world, "shop_web");
-    deploy(&mut world, web.clone());
+    store(&mut world, web.clone());
     assert_eq!(asked(&world), None);
 
     store(&mut world, service("sso_portal"));
     assert_eq!(asked(&world).as_deref(), Some("sso_portal"));
 
-    deploy(&mut world, web.with_label(&format!("{LOGIN_LABEL_PREFIX}auth"), "blog_login"));
+    store(&mut world, web.with_label(&format!("{LOGIN_LABEL_PREFIX}auth"), "blog_login"));
     assert_eq!(asked(&world).as_deref(), Some("blog_login"));
 }
 
@@ -122,10 +131,10 @@ fn the_alias_of_a_deployer_never_gets_the_logins_of_an_admins_route() {
     let portal = world.service("sso_portal").id;
     world.edit_stack("sso", |stack| stack.owned.services.extend([portal]));
 
-    deploy(&mut world, on_network(protected("web", "auth"), network, "web"));
+    store(&mut world, on_network(protected("web", "auth"), network, "web"));
     assert_eq!(asked(&world), None);
 
-    deploy(&mut world, protected("web", "sso_portal"));
+    store(&mut world, protected("web", "sso_portal"));
     assert_eq!(asked(&world).as_deref(), Some("sso_portal"));
 }
 
@@ -133,7 +142,7 @@ fn the_alias_of_a_deployer_never_gets_the_logins_of_an_admins_route() {
 fn a_deployers_route_asks_an_admins_service_only_while_it_is_granted() {
     let (mut world, _) = with_portal();
     world.edit_stack("shop", |stack| stack.logins.extend(["sso_portal".to_owned()]));
-    let web = deploy(&mut world, protected("shop_web", "sso_portal"));
+    let web = store(&mut world, protected("shop_web", "sso_portal"));
     world.edit_stack("shop", |stack| stack.owned.services.extend([web]));
     assert_eq!(asked(&world).as_deref(), Some("sso_portal"));
 
@@ -146,11 +155,11 @@ fn a_deployers_route_asks_an_admins_service_only_while_it_is_granted() {
 fn a_network_in_the_host_counts_only_if_the_service_is_on_it() {
     let (mut world, network) = with_portal();
 
-    deploy(&mut world, protected("web", "auth.shared"));
+    store(&mut world, protected("web", "auth.shared"));
     assert_eq!(asked(&world), None);
 
     remove(&mut world, "web");
-    deploy(&mut world, on_network(protected("site", "auth.shared"), network, "site"));
+    store_with_guess(&mut world, on_network(protected("site", "auth.shared"), network, "site"));
     assert_eq!(asked(&world).as_deref(), Some("sso_portal"));
     assert_eq!(entry(&world).routes[0].options.middlewares[0].1, "http://auth--shared:9091/");
 }
@@ -158,7 +167,7 @@ fn a_network_in_the_host_counts_only_if_the_service_is_on_it() {
 #[test]
 fn a_namesake_of_the_bound_service_cannot_join_the_stack() {
     let (mut world, network) = with_portal();
-    deploy(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
+    store_with_guess(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
     world.start_task("shop_web", 1, 2);
     let refusals = |name: &str| {
         let mut after = world.clone();
@@ -184,18 +193,18 @@ fn needs_confirmation(world: &World, name: &str) -> bool {
 fn a_guess_needs_one_confirmation_which_outlasts_a_removal() {
     let (mut world, network) = with_portal();
     let web = on_network(protected("shop_web", "auth"), network, "web");
-    deploy(&mut world, web.clone());
+    store_with_guess(&mut world, web.clone());
     remove(&mut world, "shop_web");
-    deploy(&mut world, web.clone());
+    store(&mut world, web.clone());
     assert!(needs_confirmation(&world, "shop_web"));
     let providers = Resolver::new(&world.state).providers(&world.service("shop_web"));
     assert_eq!(providers, ["sso_portal".to_owned()].into());
 
-    deploy(&mut world, web.clone().with_label(&format!("{LOGIN_LABEL_PREFIX}auth"), "sso_portal"));
+    store(&mut world, web.clone().with_label(&format!("{LOGIN_LABEL_PREFIX}auth"), "sso_portal"));
     assert!(!needs_confirmation(&world, "shop_web"));
 
     remove(&mut world, "shop_web");
-    deploy(&mut world, web);
+    store(&mut world, web);
     assert!(!needs_confirmation(&world, "shop_web"));
 }
 
@@ -203,14 +212,14 @@ fn a_guess_needs_one_confirmation_which_outlasts_a_removal() {
 fn a_service_keeps_a_binding_for_as_long_as_it_can_roll_back_to_its_url() {
     let (mut world, network) = with_portal();
     let before = world.state.clone();
-    deploy(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
+    store_with_guess(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
     let is_bound = |world: &World| world.service("shop_web").guards.bindings.contains_key("auth");
     assert!(Deploy::new(&before, &world.state).refusals(&world.service("shop_web")).is_empty());
 
-    deploy(&mut world, service("shop_web"));
+    store(&mut world, service("shop_web"));
     assert!(is_bound(&world));
 
-    deploy(&mut world, service("shop_web").with_image("app:2"));
+    store(&mut world, service("shop_web").with_image("app:2"));
     assert!(!is_bound(&world));
 }
 
@@ -220,7 +229,7 @@ fn a_change_of_bindings_is_told_from_any_other_change() {
     let (mut world, network) = with_portal();
     let id = store(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
     let waiting = world.service("shop_web");
-    world.write(|draft| bindings::bind_deployed(draft, id)).unwrap();
+    guess(&mut world, id);
     let bound = world.service("shop_web");
     world.deploy(service("shop_web"));
 

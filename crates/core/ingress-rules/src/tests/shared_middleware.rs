@@ -1,7 +1,7 @@
 //! A login that one service's labels define means the same for every service that uses it.
 
 use super::login_reports::{Report, report};
-use super::logins::{asked, deploy, on_network, remove, store, with_portal};
+use super::logins::{asked, on_network, remove, store, with_portal};
 use super::*;
 use crate::auth_service::Resolver;
 use crate::auth_service::check::Deploy;
@@ -37,10 +37,10 @@ fn a_user_cannot_replace_the_login_service_of_the_definer() {
     let mut world = with_ingress();
     serve_labels(&mut world);
     store(&mut world, service("sso_auth"));
-    deploy(&mut world, definer("sso_guard"));
+    store(&mut world, definer("sso_guard"));
 
     store(&mut world, service("shop_auth"));
-    deploy(&mut world, user("shop_web"));
+    store(&mut world, user("shop_web"));
 
     assert_eq!(asked(&world).as_deref(), Some("sso_auth"));
     assert_eq!(report(&world, "shop_web"), Report::default());
@@ -58,10 +58,10 @@ fn definers_that_disagree_serve_nobody_until_one_remains() {
     serve_labels(&mut world);
     for stack in ["one", "two"] {
         store(&mut world, service(&format!("{stack}_auth")));
-        deploy(&mut world, definer(&format!("{stack}_guard")));
+        store(&mut world, definer(&format!("{stack}_guard")));
     }
 
-    deploy(&mut world, user("shop_web"));
+    store(&mut world, user("shop_web"));
     assert_eq!(asked(&world), None);
     assert!(report(&world, "shop_web").problem.unwrap().contains("(one_auth or two_auth)"));
 
@@ -73,10 +73,10 @@ fn definers_that_disagree_serve_nobody_until_one_remains() {
 fn a_new_route_is_not_served_by_a_service_that_only_its_user_finds() {
     let (mut world, network) = with_portal();
     serve_labels(&mut world);
-    deploy(&mut world, definer("edge_guard"));
+    store(&mut world, definer("edge_guard"));
     let before = world.state.clone();
 
-    deploy(&mut world, on_network(user("shop_web"), network, "web"));
+    store(&mut world, on_network(user("shop_web"), network, "web"));
 
     assert_eq!(asked(&world), None);
     let refusals = Deploy::new(&before, &world.state).refusals(&world.service("shop_web"));
@@ -101,7 +101,7 @@ fn a_route_that_an_earlier_release_served_that_way_stays_up_and_cannot_move() {
 
     // The definer now means a different service from the one that the route has always asked.
     store(&mut world, service("edge_auth"));
-    deploy(&mut world, definer("edge_guard"));
+    store(&mut world, definer("edge_guard"));
     assert_eq!(asked(&world), None);
 }
 
@@ -114,7 +114,7 @@ fn a_sibling_that_traefik_could_not_reach_makes_a_host_ambiguous() {
     let refusals = |sibling: ServiceSpec| {
         let mut after = world.clone();
         store(&mut after, sibling);
-        deploy(&mut after, definer("shop_guard"));
+        store(&mut after, definer("shop_guard"));
         Deploy::new(&world.state, &after.state).refusals(&after.service("shop_guard"))
     };
 

@@ -12,9 +12,6 @@ pub const LOGIN_LABEL_PREFIX: &str = "swarmctl.login.";
 /// same file, while that service is not deployed. Commas separate them.
 pub const AWAITED_LOGINS_LABEL: &str = "swarmctl.awaited-logins";
 
-/// Like [`AWAITED_LOGINS_LABEL`], for the hosts that are a network alias of such a service.
-pub const AWAITED_ALIASES_LABEL: &str = "swarmctl.awaited-aliases";
-
 /// The parts of a service's protection that its specs do not determine. Clients never see them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Guards {
@@ -39,7 +36,7 @@ pub struct Binding {
     pub service: String,
     /// When the host was resolved.
     pub since: Timestamp,
-    /// Whether the service was guessed from a short name, and nobody has confirmed it since.
+    /// Whether an earlier release has guessed the service, and nobody has confirmed it since.
     pub is_guess: bool,
 }
 

@@ -79,7 +79,6 @@ const fn row(
 #[rustfmt::skip]
 pub static CLIENT_LABELS: &[ClientLabel] = &[
     row("swarmctl.adopted-from", &[Volume], &[Client], &[Client], Deployer),
-    row("swarmctl.awaited-aliases", &[Service], &[Client], &[Client, Leader], Deployer),
     row("swarmctl.awaited-logins", &[Service], &[Client], &[Client, Leader], Deployer),
     // The reader ignores a backup command, which could name a service of another stack.
     row("swarmctl.backup", &[Service], &[Client], &[Leader], Deployer),

@@ -1,7 +1,7 @@
 //! A guess never decides a login.
 
 use monitoring::problems::{self, Managers};
-use types::ingress::guards::{AWAITED_ALIASES_LABEL, AWAITED_LOGINS_LABEL, LOGIN_LABEL_PREFIX};
+use types::ingress::guards::{AWAITED_LOGINS_LABEL, LOGIN_LABEL_PREFIX};
 
 use super::resolution::refusals_of_deploy;
 use super::*;
@@ -43,13 +43,16 @@ impl World {
 }
 
 #[test]
-fn a_binding_outside_the_stack_is_shown_in_the_deploy_and_with_the_route() {
+fn a_short_name_outside_the_stack_fails_the_deploy_and_closes_the_route_of_any_other_client() {
     let mut world = World::running([server_of("sso")]);
-    let checked = dry_run(Checker::new(&world.state, Timestamp::ZERO), &wiki());
-    assert_eq!(checked.refusals.concat(), "");
-    assert!(checked.warnings.concat().contains("means service sso_server outside"), "{checked:?}");
+    let refusal = refusals_of_deploy(&world, &[wiki()]);
+    assert!(refusal.contains("cannot be assumed to mean service sso_server"), "{refusal}");
 
     world.launch(wiki());
+    assert_eq!(world.asked_by("wiki"), "nobody");
+    assert!(world.login_alerts().contains("nobody has confirmed"));
+
+    world.ask_host("sso_server");
     let routes = ingress::status::routes(&world.state, Timestamp::ZERO, |_, _| Default::default());
     assert_eq!(routes[0].login_services, ["sso_server"]);
     assert_eq!(world.login_alerts(), "");
@@ -57,7 +60,7 @@ fn a_binding_outside_the_stack_is_shown_in_the_deploy_and_with_the_route() {
 
 #[test]
 fn a_guess_is_a_warning_until_it_is_confirmed() {
-    let mut world = World::running([server_of("sso"), wiki()]);
+    let mut world = World::with_guesses([server_of("sso"), wiki()]);
     assert!(world.guess_warnings().contains("means service sso_server outside"));
     world.redeploy_wiki();
     assert!(world.guess_warnings().contains("sso_server"), "a second deploy confirms nothing");
@@ -71,7 +74,7 @@ fn a_guess_is_a_warning_until_it_is_confirmed() {
     world.redeploy_wiki();
     assert_eq!(world.guess_warnings(), "");
 
-    let mut world = World::running([server_of("sso"), wiki()]);
+    let mut world = World::with_guesses([server_of("sso"), wiki()]);
     world.ask_host("sso_server");
     assert_eq!(world.guess_warnings(), "");
     assert_eq!(World::running([server_of("wiki"), wiki()]).guess_warnings(), "");
@@ -79,7 +82,7 @@ fn a_guess_is_a_warning_until_it_is_confirmed() {
 
 #[test]
 fn a_binding_of_an_earlier_release_counts_as_confirmed() {
-    let mut world = World::running([server_of("sso"), wiki()]);
+    let mut world = World::with_guesses([server_of("sso"), wiki()]);
     world.store_binding("wiki_web", "sso_server");
 
     world.update(&ADMIN, "wiki_web", |spec| spec.task.force_update += 1).unwrap();
@@ -93,7 +96,7 @@ fn a_binding_of_an_earlier_release_counts_as_confirmed() {
 fn a_binding_outlives_its_stack() {
     for host in ["server", "server.proxy"] {
         let site = site_asking("wiki", "proxy", host);
-        let mut world = World::running([server_of("sso"), site.clone(), server_of("other")]);
+        let mut world = World::with_guesses([server_of("sso"), site.clone(), server_of("other")]);
         world.remove_service("sso_server");
         world.remove_service("wiki_web");
 
@@ -107,7 +110,7 @@ fn a_binding_outlives_its_stack() {
 
 #[test]
 fn a_binding_outlives_its_url() {
-    let mut world = World::running([server_of("sso"), wiki()]);
+    let mut world = World::with_guesses([server_of("sso"), wiki()]);
     world.ask_host("first_login");
     world.ask_host("second_login");
     world.remove_service("sso_server");
@@ -122,7 +125,7 @@ fn a_binding_outlives_its_url() {
 #[test]
 fn a_renamed_site_is_not_bound_to_a_namesake() {
     for is_removed_first in [true, false] {
-        let mut world = World::running([server_of("sso"), wiki(), server_of("other")]);
+        let mut world = World::with_guesses([server_of("sso"), wiki(), server_of("other")]);
         world.remove_service("sso_server");
         if is_removed_first {
             world.remove_service("wiki_web");
@@ -138,7 +141,7 @@ fn a_renamed_site_is_not_bound_to_a_namesake() {
 
 #[test]
 fn a_file_that_comes_back_with_a_namesake_does_not_move_the_binding() {
-    let mut world = World::running([server_of("sso"), wiki()]);
+    let mut world = World::with_guesses([server_of("sso"), wiki()]);
     world.remove_service("wiki_web");
 
     let file = [member("wiki_server", "private", &[]), wiki()];
@@ -205,7 +208,7 @@ fn a_name_with_two_candidates_binds_to_neither_even_if_one_leaves() {
 
 #[test]
 fn a_second_candidate_is_critical_until_the_full_name_confirms_one() {
-    let mut world = World::running([server_of("sso"), wiki(), server_of("other")]);
+    let mut world = World::with_guesses([server_of("sso"), wiki(), server_of("other")]);
     assert_eq!(world.asked_by("wiki"), "sso_server");
     assert!(world.login_alerts().contains("still means service sso_server, not other_server"));
 
@@ -247,26 +250,15 @@ fn a_deployer_gets_no_other_login_service_by_a_label_or_by_a_removal() {
 }
 
 #[test]
-fn a_deploy_binds_the_only_candidate() {
-    let mut world = World::running([server_of("sso")]);
-    let checked = dry_run(Checker::new(&world.state, Timestamp::ZERO), &wiki());
-    assert_eq!(checked.refusals.concat(), "");
-    assert!(checked.warnings.concat().contains("means service sso_server outside"), "{checked:?}");
-
-    world.launch(wiki());
-    world.launch(server_of("other"));
-    assert_eq!(world.asked_by("wiki"), "sso_server");
-}
-
-#[test]
-fn any_client_gets_the_login_service_that_the_stack_already_asks() {
-    let mut world = World::running([server_of("sso"), wiki()]);
+fn an_earlier_guess_is_not_extended_to_a_new_site() {
+    let mut world = World::with_guesses([server_of("sso"), wiki()]);
     let mut second = site_asking("docs", "proxy", "server");
     second.annotations = labeled("wiki_docs", "wiki");
 
     world.create(&ADMIN, second).unwrap();
     world.run_current_spec("wiki_docs");
-    assert_eq!(world.asked_by("docs"), "sso_server");
+    assert_eq!(world.asked_by("docs"), "nobody");
+    assert_eq!(world.asked_by("wiki"), "sso_server");
 }
 
 #[test]
@@ -282,24 +274,14 @@ fn the_label_of_one_service_decides_nothing_for_the_rest_of_its_file() {
 }
 
 #[test]
-fn no_namesake_takes_the_network_name_or_the_alias_of_a_service_that_is_left_out() {
-    for (host, key) in [
-        ("server.proxy", AWAITED_LOGINS_LABEL),
-        ("server.proxy", AWAITED_ALIASES_LABEL),
-        ("server", AWAITED_ALIASES_LABEL),
-    ] {
-        let mut world = World::running([server_of("other")]);
-        let mut site = site_asking("wiki", "proxy", host);
-        site.annotations.labels.insert(key.into(), "server".into());
-        assert!(refusals_of_deploy(&world, &[site.clone()]).contains("cannot be assumed"));
+fn no_namesake_takes_the_network_name_of_a_service_that_is_left_out() {
+    let site = site_asking("wiki", "proxy", "server.proxy");
+    let mut world = World::running([server_of("other"), site]);
+    assert_eq!(world.asked_by("wiki"), "nobody");
 
-        world.launch(site);
-        assert_eq!(world.asked_by("wiki"), "nobody", "{host}, {key}");
-
-        world.remove_service("other_server");
-        world.launch(server_of("wiki"));
-        assert_eq!(world.asked_by("wiki"), "wiki_server", "{host}, {key}");
-    }
+    world.remove_service("other_server");
+    world.launch(server_of("wiki"));
+    assert_eq!(world.asked_by("wiki"), "wiki_server");
 }
 
 #[test]
@@ -320,12 +302,8 @@ fn a_site_with_a_stored_binding_stays_up_and_keeps_it() {
 }
 
 #[test]
-fn the_deploy_of_a_site_binds_a_middleware_that_came_before_its_login_service() {
-    let mut world = World::running([member("edge_labels", "proxy", &[SSO]), server_of("sso")]);
-    let site = site_using("wiki", "private", "sso");
-    let checked = dry_run(Checker::new(&world.state, Timestamp::ZERO), &site);
-    assert!(checked.warnings.concat().contains("means service sso_server outside"), "{checked:?}");
-
-    world.launch(site);
-    assert_eq!(world.asked_by("wiki"), "sso_server");
+fn a_site_cannot_be_deployed_with_a_middleware_that_waits_for_a_confirmation() {
+    let world = World::running([member("edge_labels", "proxy", &[SSO]), server_of("sso")]);
+    let refusal = refusals_of_deploy(&world, &[site_using("wiki", "private", "sso")]);
+    assert!(refusal.contains("cannot be assumed to mean service sso_server"), "{refusal}");
 }

@@ -25,7 +25,7 @@ fn exists(world: &World, name: &str) -> bool {
 fn no_history_lets_another_service_answer_for_a_login() {
     for seed in 0..SEEDS {
         let random = &mut SeededEntropy::new(seed);
-        let mut world = World::running([
+        let mut world = World::with_guesses([
             member("sso_server", "proxy", &[]),
             member("edge_labels", "proxy", &[SSO]),
             site_using("wiki", pick(random, &["proxy", "private"]), "sso"),

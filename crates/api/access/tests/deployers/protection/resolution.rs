@@ -37,17 +37,16 @@ fn equal_definitions_that_mean_different_services_close_the_route() {
 fn a_host_may_name_a_network_or_be_on_one_of_traefik() {
     let mut proxy = traefik("edge", "--ping");
     proxy.task.networks = member("edge_traefik", "proxy", &[]).task.networks;
-    let mut world = World::running([
+    let world = World::running([
         member("sso_server", "proxy", &[]),
         proxy,
         member("wiki_labels", "private", &[SSO]),
-        site_asking("docs", "proxy", "server.proxy"),
     ]);
-    assert_eq!(world.asked_by("docs"), "sso_server");
 
-    world.remove_service("edge");
-    world.launch(site_using("wiki", "private", "sso"));
-    assert_eq!(world.asked_by("wiki"), "sso_server");
+    for site in [site_asking("docs", "proxy", "server.proxy"), site_using("wiki", "private", "sso")]
+    {
+        assert!(refusals_of_deploy(&world, &[site]).contains("to mean service sso_server"));
+    }
 }
 
 #[test]
@@ -79,12 +78,9 @@ fn a_one_off_command_with_the_alias_of_a_login_service_is_ignored() {
     job.mode = types::ServiceMode::GlobalJob;
     container_mut(&mut job).labels.insert(one_off::LABEL.into(), OneOff::Attached.as_str().into());
 
-    let world = World::running([
-        job,
-        member("sso_server", "proxy", &[]),
-        site_asking("wiki", "proxy", "server"),
-    ]);
-    assert_eq!(world.asked_by("wiki"), "sso_server");
+    let world = World::running([job, member("sso_server", "proxy", &[])]);
+    let refusal = refusals_of_deploy(&world, &[site_asking("wiki", "proxy", "server")]);
+    assert!(refusal.contains("to mean service sso_server;"), "{refusal}");
 }
 
 #[test]

@@ -149,7 +149,7 @@ fn the_login_of_an_entry_point_is_resolved_from_its_traefik_service() {
         "http://server:8000/",
     );
     attach(&mut proxy, "proxy");
-    let mut world = World::running([
+    let mut world = World::with_guesses([
         member("sso_server", "proxy", &[]),
         proxy,
         member("wiki_server", "private", &[]),
@@ -163,8 +163,10 @@ fn the_login_of_an_entry_point_is_resolved_from_its_traefik_service() {
 
 #[test]
 fn a_single_new_service_cannot_become_the_namesake_of_a_login_service() {
-    let mut world =
-        World::running([member("sso_auth", "proxy", &[]), site_asking("wiki", "proxy", "auth")]);
+    let mut world = World::with_guesses([
+        member("sso_auth", "proxy", &[]),
+        site_asking("wiki", "proxy", "auth"),
+    ]);
     let mut create = |name: &str| {
         let before = world.state.clone();
         let new = world.create(&ADMIN, member(name, "private", &[])).unwrap();
