@@ -25,6 +25,13 @@ fn holds(name: &str, text: &str) {
     assert_eq!(refused, REFUSED.contains(&name), "{name}: operators refused");
 }
 
+/// Runs a scenario with a planted bug, and returns the rule that catches it.
+fn rule_broken_by(bug: Bug, text: &str) -> Option<String> {
+    let options = Options { bug: Some(bug), ..Options::default() };
+    let scenario: Scenario = text.parse().unwrap_or_else(|why| panic!("{why}"));
+    run_scenario(&scenario, &options, None).err().map(|failure| failure.rule().to_owned())
+}
+
 macro_rules! scenario {
     ($name:ident) => {
         include_str!(concat!("../../../crates/sim/sim/scenarios/", stringify!($name), ".sim"))
@@ -50,9 +57,7 @@ fn a_restored_claim_follows_its_data_only_because_the_nodes_remember() {
     let marks = run(text, text);
     assert!(marks.contains_key("a claim follows a newer copy"), "{marks:?}");
     assert!(!marks.contains_key("an operator accepts a copy"), "{marks:?}");
-    let options = Options { bug: Some(Bug::ForgetGenerations), ..Options::default() };
-    let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
-    assert_eq!(failure.map(|f| f.rule().to_owned()).as_deref(), Some("V4"));
+    assert_eq!(rule_broken_by(Bug::ForgetGenerations, text).as_deref(), Some("V4"));
 }
 
 /// Three nodes fail three times each. Each of two addresses leaves each of them at most once.
@@ -73,9 +78,7 @@ fn each_planted_bug_of_floating_addresses_is_caught() {
     for (bug, rule) in
         [(Bug::FailBack, "A1"), (Bug::KeepDeadHolder, "A2"), (Bug::ForgetAddress, "A3")]
     {
-        let options = Options { bug: Some(bug), ..Options::default() };
-        let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
-        assert_eq!(failure.as_ref().map(|f| f.rule()), Some(rule));
+        assert_eq!(rule_broken_by(bug, text).as_deref(), Some(rule));
     }
 }
 
@@ -85,9 +88,7 @@ fn machines_are_rebooted_in_turn_and_never_while_another_is_down() {
     // The cluster has three managers and five workers.
     assert_eq!(run(text, text).get("node rebooted in its turn"), Some(&8));
 
-    let options = Options { bug: Some(Bug::RebootBlindly), ..Options::default() };
-    let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
-    assert_eq!(failure.as_ref().map(|failure| failure.rule()), Some("T2"));
+    assert_eq!(rule_broken_by(Bug::RebootBlindly, text).as_deref(), Some("T2"));
 }
 
 #[test]
@@ -103,27 +104,21 @@ fn a_replica_is_stopped_for_its_absence_only_once_its_replacement_runs() {
     let marks = run(text, text);
     assert!(marks.contains_key("an absent replica is confirmed"), "{marks:?}");
 
-    let options = Options { bug: Some(Bug::StopAbsent), ..Options::default() };
-    let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
-    assert_eq!(failure.as_ref().map(|failure| failure.rule()), Some("O12"));
+    assert_eq!(rule_broken_by(Bug::StopAbsent, text).as_deref(), Some("O12"));
 }
 
 #[test]
 fn stopping_a_second_member_is_noticed() {
     let text = scenario!(members_stop_in_turn);
-    let options = Options { bug: Some(Bug::SecondMember), ..Options::default() };
-    let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
-    assert_eq!(failure.as_ref().map(|failure| failure.rule()), Some("S1"));
+    assert_eq!(rule_broken_by(Bug::SecondMember, text).as_deref(), Some("S1"));
 }
 
 #[test]
 fn each_trap_of_drbd_loses_a_write_without_its_defense() {
     let text = scenario!(a_replicated_volume_meets_the_traps_of_drbd);
     for bug in [Bug::UnfreezeFirst, Bug::PromoteOutdated, Bug::PromoteConsistent] {
-        let options = Options { bug: Some(bug), ..Options::default() };
-        let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
-        let rule = failure.as_ref().map(|failure| failure.rule());
-        assert!(matches!(rule, Some("M1" | "M2")), "{bug:?}: {failure:?}");
+        let rule = rule_broken_by(bug, text);
+        assert!(matches!(rule.as_deref(), Some("M1" | "M2")), "{bug:?}: {rule:?}");
     }
 }
 
@@ -133,9 +128,7 @@ fn an_older_disk_loses_writes_only_if_its_bitmap_is_trusted() {
     let marks = run(text, text);
     assert_eq!(marks.get("a disk is restored from a snapshot"), Some(&3), "{marks:?}");
 
-    let options = Options { bug: Some(Bug::TrustBitmap), ..Options::default() };
-    let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
-    assert_eq!(failure.as_ref().map(|failure| failure.rule()), Some("M1"));
+    assert_eq!(rule_broken_by(Bug::TrustBitmap, text).as_deref(), Some("M1"));
 }
 
 #[test]
@@ -191,9 +184,7 @@ fn dns_records_are_never_empty_and_foreign_ones_stay() {
     assert!(has_failure(&marks) || reseeded.any(|text| has_failure(&run(&text, &text))));
 
     for (bug, rule) in [(Bug::DeleteRecordsFirst, "N1"), (Bug::AdoptEveryName, "N2")] {
-        let options = Options { bug: Some(bug), ..Options::default() };
-        let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
-        assert_eq!(failure.as_ref().map(|f| f.rule()), Some(rule));
+        assert_eq!(rule_broken_by(bug, text).as_deref(), Some(rule));
     }
 }
 
@@ -224,9 +215,7 @@ fn each_release_ends_whole_and_half_a_rollback_is_noticed() {
     let mut variants = (38..46).map(|seed| text.replace("seed 38\n", &format!("seed {seed}\n")));
     let text = variants.find(ends_as_planned).unwrap();
 
-    let options = Options { bug: Some(Bug::HalfRollback), ..Options::default() };
-    let failure = run_scenario(&text.parse().unwrap(), &options, None).err();
-    assert_eq!(failure.map(|f| f.rule().to_owned()).as_deref(), Some("D1"));
+    assert_eq!(rule_broken_by(Bug::HalfRollback, &text).as_deref(), Some("D1"));
 }
 
 #[test]
@@ -239,10 +228,8 @@ fn snapshots_precede_the_new_image_and_return_only_to_stopped_services() {
     assert!(variants().any(|text| run(&text, &text).contains_key("snapshot restored")));
 
     for (bug, rule) in [(Bug::StartBeforeSnapshot, "D5"), (Bug::RestoreWhileRunning, "D6")] {
-        let options = Options { bug: Some(bug), ..Options::default() };
-        let failure =
-            variants().find_map(|text| run_scenario(&text.parse().unwrap(), &options, None).err());
-        assert_eq!(failure.map(|f| f.rule().to_owned()).as_deref(), Some(rule));
+        let broken = variants().find_map(|text| rule_broken_by(bug, &text));
+        assert_eq!(broken.as_deref(), Some(rule));
     }
 }
 
