@@ -13,6 +13,7 @@ use orchestrator::{Absence, JOB_ABSENCE_MAX, TaskInspector};
 use prost::Message;
 use types::naming::task_name;
 use types::{NodeId, ServiceId, Task, TaskId, TaskState};
+use volume_claims::sole_writer::awaited_mount;
 use wire::api;
 
 use crate::crud;
@@ -34,7 +35,13 @@ pub fn stranded(state: &State, task: &Task) -> Option<String> {
 
     let detail = match (volume_claims::pinned_volume(state, task), absence) {
         (Some(volume), _) => format!(" and holds volume {volume:?}"),
-        (None, Absence::Bound) => "; no other node can run the task".to_owned(),
+        (None, Absence::Bound) => match awaited_mount(state, task, &task.service_spec) {
+            Some(mount) => format!(
+                "; the task may still write to {}, and x-exclusive: false allows a failover",
+                mount.target
+            ),
+            None => "; no other node can run the task".to_owned(),
+        },
         (None, Absence::Timed) => {
             format!("; the task is given up after {} seconds", JOB_ABSENCE_MAX.as_secs())
         }

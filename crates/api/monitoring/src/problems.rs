@@ -296,6 +296,13 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
         });
     }
 
+    for (service, found) in control::volume::databases::second_servers(state) {
+        problems.push(Problem {
+            hint: found.hint,
+            ..problem("volume-second-server", true, ("service", service), &found.cause)
+        });
+    }
+
     for health in control::volume::backup::health(state, now) {
         // A setback has been reported above, as a problem of its volume.
         if health.problem.is_empty() || is_setback(&health) {

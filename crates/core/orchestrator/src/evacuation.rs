@@ -13,11 +13,12 @@ use types::task::RestartCondition;
 use types::{ServiceMode, ServiceSpec, Task};
 
 use crate::restart::restart_policy;
-use crate::service_view::ServiceView;
+use crate::service_view::{ServiceView, has_one_writer};
 
 /// Returns whether a replacement can start on another node while the task still runs.
 pub fn moves_without_gap(view: &State, task: &Task) -> bool {
     let spec = &task.service_spec;
+    let service = task.service_id.and_then(|id| view.services().get(id));
     let starts_first = spec.update.is_some_and(|update| update.order == UpdateOrder::StartFirst);
 
     matches!(spec.mode, ServiceMode::Replicated { .. })
@@ -27,7 +28,8 @@ pub fn moves_without_gap(view: &State, task: &Task) -> bool {
         && Role::of(spec).is_none()
         && !types::static_address::has_any(spec)
         && !types::members::is_member(spec)
-        && !volume_claims::has_image_volumes(view, spec)
+        && !has_one_writer(view, spec)
+        && service.is_none_or(|service| !has_one_writer(view, &service.spec))
         && volume_claims::pinned_volume(view, task).is_none()
 }
 

@@ -261,21 +261,25 @@ impl<'a> ServiceView<'a> {
         let mut config = configured.unwrap_or_default();
 
         // The parallelism was chosen for an update that keeps the old tasks running.
-        if config.order == UpdateOrder::StartFirst
-            && volume_claims::has_image_volumes(self.view, spec)
-        {
+        if config.order == UpdateOrder::StartFirst && has_one_writer(self.view, spec) {
             config.parallelism = 1;
         }
         config
     }
 
-    /// Whether a replacement runs before the old task stops. It never does on a volume that only
-    /// the image declares, because whoever chose the order could not see that both would write.
+    /// Whether a replacement runs before the old task stops.
     pub(crate) fn starts_first(&self) -> bool {
         self.update_config().order == UpdateOrder::StartFirst
             && !types::members::is_member(&self.service.spec)
-            && !volume_claims::has_image_volumes(self.view, &self.service.spec)
+            && !has_one_writer(self.view, &self.service.spec)
     }
+}
+
+/// Whether two tasks of a slot never run at the same time, whatever the update order says. An order
+/// often comes from a panel or a shared anchor, and says nothing about the data.
+pub(crate) fn has_one_writer(view: &State, spec: &types::ServiceSpec) -> bool {
+    volume_claims::sole_writer::sole_mount(spec).is_some()
+        || volume_claims::has_image_volumes(view, spec)
 }
 
 /// Whether a node is down or removed.

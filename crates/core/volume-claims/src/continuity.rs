@@ -18,6 +18,7 @@ use types::container::Mount;
 use types::network_identity::{self, Setting};
 use types::{ServiceSpec, image_volume};
 
+pub(crate) use self::data::subpath;
 pub use self::data::{
     Place, holds_data, is_same_data, mount_at, mounts_data, mounts_of, node_path, writes,
     written_mounts, written_places,

@@ -1,4 +1,6 @@
-//! Recognizes the images of well-known databases, whose servers never share a data directory.
+//! Recognizes the images of well-known databases, their servers, and their data directories.
+
+use std::path::Path;
 
 use types::container::Mount;
 use types::{ServiceSpec, image};
@@ -6,28 +8,120 @@ use types::{ServiceSpec, image};
 use crate::continuity::written_mounts;
 use crate::upgrades::image_of;
 
-/// The words by which the name of an image is recognized, as in `bitnami/mariadb-galera`.
-const NAMES: &str = "cassandra clickhouse cockroach couchdb elasticsearch etcd galera influxdb \
-    kafka keydb mariadb mongo mongodb mysql opensearch patroni percona pgvector postgis postgres \
-    postgresql rabbitmq redis spilo timescaledb valkey zookeeper";
+/// Databases that can open each other's files.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Family {
+    /// The words by which the name of an image is recognized, as in `bitnami/mariadb-galera`.
+    images: &'static str,
+    /// The programs that run a server.
+    servers: &'static str,
+}
 
-/// Returns whether a spec has the image of a well-known database. The last word decides, because
-/// `postgres-exporter` and `mongo-express` are only tools.
-pub fn is_database(spec: &ServiceSpec) -> bool {
+const FAMILIES: [Family; 14] = [
+    Family { images: "cassandra", servers: "cassandra" },
+    Family { images: "clickhouse", servers: "clickhouse-server" },
+    Family { images: "cockroach", servers: "start start-single-node" },
+    Family { images: "couchdb", servers: "couchdb" },
+    Family { images: "elasticsearch opensearch", servers: "elasticsearch eswrapper opensearch" },
+    Family { images: "etcd", servers: "etcd" },
+    Family { images: "influxdb", servers: "influxd" },
+    Family { images: "kafka", servers: "kafka-server-start.sh" },
+    Family { images: "galera mariadb mysql percona", servers: "mariadbd mysqld mysqld_safe" },
+    Family { images: "mongo mongodb", servers: "mongod" },
+    Family {
+        images: "patroni pgvector postgis postgres postgresql spilo timescaledb",
+        servers: "patroni postgres postmaster",
+    },
+    Family { images: "rabbitmq", servers: "rabbitmq-server" },
+    Family { images: "keydb redis valkey", servers: "keydb-server redis-server valkey-server" },
+    Family { images: "zookeeper", servers: "zkServer.sh" },
+];
+
+/// Words in the last part of a mount's target that show it to hold other files than the database's.
+const OTHER_FILES: &str = "archive archives backup backups cert certs conf config dump dumps \
+    export exports files import imports initdb log logs run scripts sock socket ssl tls tmp";
+
+fn has_word(words: &str, word: &str) -> bool {
+    words.split(' ').any(|known| known == word)
+}
+
+/// The last word of the image's name decides, because `postgres-exporter` and `mongo-express` are
+/// only tools.
+pub(crate) fn family(spec: &ServiceSpec) -> Option<&'static Family> {
     let repository = image::repository(image_of(spec)).trim_end_matches("-server");
-    let last_word = repository.rsplit(['/', '-', '_']).next();
-    NAMES.split(' ').any(|name| Some(name) == last_word)
+    let last_word = repository.rsplit(['/', '-', '_']).next()?;
+    FAMILIES.iter().find(|family| has_word(family.images, last_word))
+}
+
+/// Returns whether a spec has the image of a well-known database.
+pub fn is_database(spec: &ServiceSpec) -> bool {
+    family(spec).is_some()
+}
+
+/// Returns whether the command of a spec is known to start the server of its image. A backup
+/// container has the image of its database too, but another command.
+pub(crate) fn runs_server(spec: &ServiceSpec) -> bool {
+    let Some((family, container)) = family(spec).zip(spec.task.container()) else {
+        return false;
+    };
+    let has_only_options = container.args.first().is_none_or(|first| first.starts_with('-'));
+    if container.command.is_empty() && has_only_options {
+        return true;
+    }
+
+    // The argument of a shell has several commands.
+    let line = [&container.command[..], &container.args[..]].concat().join(" ");
+    let mut programs = line.split([';', '&', '|', '\n']).filter_map(program);
+    programs.any(|program| has_word(family.servers, program))
+}
+
+/// Returns the file name of the program that a command runs, behind shells and entry points.
+fn program(command: &str) -> Option<&str> {
+    let mut names = command.split_whitespace().filter_map(|word| word.rsplit('/').next());
+    loop {
+        let name = names.next()?;
+        let only_starts_another = has_word("ash bash do else env exec sh then", name)
+            || name.starts_with('-')
+            || name.contains('=')
+            || name.contains("entrypoint");
+
+        if has_word("gosu su-exec", name) {
+            // The next word is a user.
+            names.next();
+        } else if !only_starts_another {
+            return Some(name);
+        }
+    }
+}
+
+/// Returns the directory that `PGDATA` names.
+fn named_directory(spec: &ServiceSpec) -> Option<&Path> {
+    let mut variables = spec.task.container()?.env.iter().rev();
+    variables.find_map(|variable| variable.strip_prefix("PGDATA=")).map(Path::new)
+}
+
+/// Returns where a spec says that its database is inside a mount.
+pub(crate) fn directory_within<'a>(spec: &'a ServiceSpec, mount: &Mount) -> Option<&'a Path> {
+    named_directory(spec)?.strip_prefix(&mount.target).ok()
 }
 
 /// Returns the mounts in which a well-known database keeps its files, as opposed to its dumps.
-pub fn data_directories(spec: &ServiceSpec) -> Vec<&Mount> {
-    if !is_database(spec) {
+/// Recognition is a guess, so a mount that allows several writers overrules it.
+pub(crate) fn data_directories(spec: &ServiceSpec) -> Vec<&Mount> {
+    let mut mounts = written_mounts(spec).filter(|mount| !mount.is_multi_writer()).peekable();
+    if mounts.peek().is_none() || !is_database(spec) {
         return Vec::new();
     }
 
-    let is_data_directory = |mount: &&Mount| {
-        ["/var/lib/", "/bitnami"].iter().any(|prefix| mount.target.starts_with(prefix))
-            || mount.target.contains("data")
-    };
-    written_mounts(spec).filter(is_data_directory).collect()
+    mounts
+        .filter(|mount| directory_within(spec, mount).is_some() || is_usual_target(&mount.target))
+        .collect()
+}
+
+fn is_usual_target(target: &str) -> bool {
+    let is_usual = ["/var/lib/", "/bitnami"].iter().any(|prefix| target.starts_with(prefix))
+        || target.contains("data");
+    let last_part = target.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+
+    is_usual && !last_part.split(['-', '_', '.']).any(|word| has_word(OTHER_FILES, word))
 }

@@ -8,6 +8,7 @@ use types::{ServiceSpec, Task};
 use crate::continuity::{writes, written_places};
 use crate::image_data::ImageData;
 use crate::mounts::{VolumeUse, is_exclusive, named_volumes, uses};
+use crate::{servers, sole_writer};
 
 /// Whether the task waits for this volume, and the volume is pinned to the task's node.
 fn is_pinned_here(view: &State, task: &Task, used: &VolumeUse<'_>) -> bool {
@@ -29,27 +30,38 @@ pub fn blocks_successor(view: &State, task: &Task, successor: &ServiceSpec) -> b
     if !task.is_active() {
         return false;
     }
+    if sole_writer::awaited_mount(view, task, successor).is_some() {
+        return true;
+    }
 
     uses(view, task).iter().any(|used| {
         let is_inherited = used.is_image()
             || named_volumes(successor).any(|mount| mount.source == used.mount.source);
-        is_inherited && is_fenced(view, task, used)
+        is_inherited && is_fenced(view, task, used, successor)
     })
 }
 
 /// Whether a second task must stay off this volume while the first may still write to it.
-fn is_fenced(view: &State, task: &Task, used: &VolumeUse<'_>) -> bool {
+fn is_fenced(view: &State, task: &Task, used: &VolumeUse<'_>, successor: &ServiceSpec) -> bool {
     if used.slot.is_some() {
-        is_pinned_here(view, task, used)
-    } else {
-        // An unclaimed volume may be shared storage, which a successor on any node can write to.
-        is_exclusive(used.mount)
+        return is_pinned_here(view, task, used);
     }
+
+    // An unclaimed volume may be shared storage, which a successor on any node can write to.
+    is_exclusive(used.mount)
+        && !named_volumes(successor).any(|mount| {
+            mount.source == used.mount.source && sole_writer::may_fail_over(view, task, mount)
+        })
+}
+
+/// Returns a task outside its slot that `task` waits for, because it still writes to its data.
+pub fn stopping_writer<'a>(view: &'a State, task: &Task) -> Option<&'a Task> {
+    removed_writer(view, task).or_else(|| servers::stopping_server(view, task))
 }
 
 /// Returns a task of a removed service that still writes to the claimed data of `task`, whose
 /// service is newer. That is a rename by a client without releases, such as `docker stack deploy`.
-pub fn stopping_writer<'a>(view: &'a State, task: &Task) -> Option<&'a Task> {
+fn removed_writer<'a>(view: &'a State, task: &Task) -> Option<&'a Task> {
     let service = view.services().get(task.service_id?)?;
     let places = written_places(&task.service_spec);
     let is_predecessor = |other: &&Task| {

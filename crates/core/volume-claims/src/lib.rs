@@ -11,6 +11,7 @@
 //! - [`unpinned_paths`]: data without a claim, to which a task returns while it can.
 //! - [`pinned_volume`], [`blocks_successor`], [`must_exist`]: what the orchestrator and the
 //!   dispatcher need to know about a task that has a node.
+//! - [`sole_writer`], [`servers`]: the data that two tasks never write to at the same time.
 //! - [`ClaimKeeper`]: the pipeline stage that updates claims from what nodes report.
 //! - [`next_generation`], [`obstacle`], [`GenerationKeeper`]: which copy is the current one.
 //! - [`writers`]: which image has last written the data of a service.
@@ -39,6 +40,8 @@ mod mounts;
 pub mod peers;
 pub mod production;
 mod replicated;
+pub mod servers;
+pub mod sole_writer;
 mod unpinned;
 pub mod upgrades;
 pub mod writers;

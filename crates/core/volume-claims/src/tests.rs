@@ -3,6 +3,7 @@
 mod claims;
 mod groups;
 mod placement;
+mod sole_writers;
 
 use std::collections::BTreeSet;
 

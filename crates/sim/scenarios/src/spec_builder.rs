@@ -68,7 +68,9 @@ impl SpecBuilder {
             ("image", image) => self.image(image),
             ("volume", word) => {
                 let container = self.spec.task.container_mut().ok_or("needs a container")?;
-                container.mounts.push(crate::volumes::mount(word));
+                let mount = crate::volumes::mount(word);
+                container.mounts.retain(|earlier| earlier.target != mount.target);
+                container.mounts.push(mount);
             }
             ("image-volumes", _) => {
                 let container = self.spec.task.container_mut().ok_or("needs a container")?;

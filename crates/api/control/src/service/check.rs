@@ -45,6 +45,8 @@ pub struct Checker {
     /// The accepted services, and those that the project will deploy later.
     services: Vec<ServiceId>,
     later: Vec<(ServiceId, Arc<ServiceSpec>)>,
+    /// The databases whose directory a later change may still free. A release waits for that too.
+    postponed: Vec<api::ServiceSpec>,
     principal: Principal,
     disconnected_nodes: BTreeSet<NodeId>,
     review: Review,
@@ -66,6 +68,7 @@ impl Checker {
             has_rejected_dependency: false,
             services: Vec::new(),
             later: Vec::new(),
+            postponed: Vec::new(),
             principal: Principal::Unrestricted,
             disconnected_nodes: BTreeSet::new(),
             answer: <_>::default(),
@@ -99,7 +102,23 @@ impl Checker {
         }
 
         let unknown = || ControlError::Argument("change: is required".into());
-        let change = proposed.change.ok_or_else(unknown)?;
+        match proposed.change.ok_or_else(unknown)? {
+            Change::Service(spec) if self.has_rival(&spec) => self.postponed.push(spec),
+            change => self.try_change(change),
+        }
+        Ok(())
+    }
+
+    /// Whether another service runs a server on the data directory of a spec now.
+    fn has_rival(&self, spec: &api::ServiceSpec) -> bool {
+        let state = self.draft.state();
+        let mut spec = spec.clone();
+        fill_in_ids(state, &mut spec).is_ok()
+            && service::spec(Some(spec))
+                .is_ok_and(|spec| !volume_claims::servers::rivals(state, &spec).is_empty())
+    }
+
+    fn try_change(&mut self, change: Change) {
         let subject = subject(&change);
         let is_service = matches!(change, Change::Service(_));
 
@@ -130,11 +149,13 @@ impl Checker {
             self.has_rejected_dependency |= !is_service;
             push_message(&mut self.answer.refusals, &subject, &refusal.to_string());
         }
-        Ok(())
     }
 
     /// Returns the errors and warnings, and the nodes of services that share volumes.
     pub fn finish(mut self) -> pb::CheckChangesResponse {
+        for spec in std::mem::take(&mut self.postponed) {
+            self.try_change(Change::Service(spec));
+        }
         if !self.answer.refusals.is_empty() {
             return self.answer;
         }

@@ -25,6 +25,7 @@ pub(crate) fn check(
     mode: CheckMode,
 ) -> Result<()> {
     crate::member_sets::check::check(state, old, spec, mode).map_err(super::backup::refused)?;
+    super::databases::check(state, old.map(|old| &*old.spec), spec)?;
     if volume_claims::named_volumes(spec).next().is_none() && !types::image_volume::are_kept(spec) {
         return Ok(());
     }
@@ -190,6 +191,7 @@ fn required_node(claim: &Claim) -> RequiredNodes {
 /// Returns warnings for volume settings that are valid but probably unintended.
 pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = copies::path_warnings(state, spec);
+    warnings.extend(order_warning(spec));
     if !volume_claims::has_claims(spec) {
         return warnings;
     }
@@ -197,9 +199,21 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
     let task = first_task(id, spec);
     let volumes = uses(state, &task);
     warnings.extend(replication::warnings(state, &volumes));
-    warnings.extend(super::databases::shared_directory_warning(state, spec, &volumes));
     warnings.extend(volumes.iter().filter_map(|volume| volume_warning(state, spec, volume)));
     warnings
+}
+
+/// Says why a service stops first although its spec asks for the other order.
+fn order_warning(spec: &ServiceSpec) -> Option<String> {
+    if !starts_first(spec) || types::members::is_member(spec) {
+        return None;
+    }
+
+    let target = &volume_claims::sole_writer::sole_mount(spec)?.target;
+    Some(format!(
+        "start-first has no effect, because one task at a time writes to {target}; if two may, as \
+         with uploads, set x-multi-writer: true"
+    ))
 }
 
 /// Returns the most important warning about one mounted volume.
@@ -217,14 +231,7 @@ fn volume_warning(state: &State, spec: &ServiceSpec, volume: &VolumeUse<'_>) -> 
         ));
     }
 
-    // An update can put two versions of the program on the same data.
     let writes_pinned_data = volume.waits && !mount.readonly && !mount.is_multi_writer();
-    if writes_pinned_data && starts_first(spec) && !replicas_share_one_copy(spec, mount) {
-        return Some(format!(
-            "with start-first, the old and the new task write to volume {name:?} at the same \
-             time; if that is safe, as for uploads, set x-multi-writer: true"
-        ));
-    }
     if writes_pinned_data && spec.options.canary > 0 {
         return Some(format!(
             "a canary writes to volume {name:?}, and a rollback does not undo that"
@@ -247,12 +254,6 @@ fn asks_for_pinning(mount: &Mount) -> bool {
     mount.volume_flag(PIN_LABEL) == Some(true)
         || mount.copies() == Some(Copies::One)
         || volume_claims::is_exclusive(mount)
-}
-
-/// Whether the volume has several writers anyway, so that one more during an update adds no risk.
-fn replicas_share_one_copy(spec: &ServiceSpec, mount: &Mount) -> bool {
-    mount.copies() == Some(Copies::One)
-        && matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. })
 }
 
 /// Refuses to remove a node that holds the data of a pinned volume.

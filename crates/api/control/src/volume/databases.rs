@@ -1,52 +1,67 @@
-//! Warnings about databases that are deployed like stateless services.
+//! Refuses a second server on the data directory of a well-known database, and reports one that an
+//! earlier release has accepted. `volume_claims::servers` has the rules.
 
 use cluster_state::State;
-use types::{ServiceMode, ServiceSpec};
-use volume_claims::continuity::{Place, is_same_data, mount_at, written_mounts};
-use volume_claims::databases::data_directories;
-use volume_claims::{VolumeUse, peers};
+use types::{Refusal, ServiceSpec};
+use volume_claims::continuity::{is_same_data, mount_at, written_mounts};
+use volume_claims::peers;
+use volume_claims::servers::{CrowdedDirectory, Rival, crowded_directory, rivals};
 
-/// Warns if two servers of a well-known database would have one data directory.
-pub(super) fn shared_directory_warning(
-    state: &State,
-    spec: &ServiceSpec,
-    volumes: &[VolumeUse<'_>],
-) -> Option<String> {
-    let directory = data_directories(spec).into_iter().find(|mount| {
-        volumes.iter().any(|used| used.mount == *mount && used.is_sole && !used.is_per_slot)
-    })?;
-    let place = Place::of(directory);
+use super::{Result, refuse};
 
-    if let ServiceMode::Replicated { replicas: replicas @ 2.. } = spec.mode {
-        return Some(format!(
-            "its {replicas} replicas share one directory in {place}, which damages a database; run \
-             one replica, or set `x-members: true` to give each its own volumes"
-        ));
+/// Refuses a spec that adds a server to a data directory. A service that has a second one already
+/// can still be changed in other ways, and corrected step by step.
+pub(super) fn check(state: &State, old: Option<&ServiceSpec>, spec: &ServiceSpec) -> Result<()> {
+    if let Some(crowded) = crowded_directory(state, spec)
+        && old
+            .and_then(|old| crowded_directory(state, old))
+            .is_none_or(|before| before.place != crowded.place || before.tasks < crowded.tasks)
+    {
+        let Refusal { cause, hint } = describe_replicas(&crowded);
+        return refuse(&cause, &hint);
     }
 
-    let second = state.services().iter().map(|service| &service.spec).find(|other| {
-        other.annotations.name != spec.annotations.name
-            && run_same_server(spec, other)
-            && data_directories(other).iter().any(|mount| is_same_data(mount, directory))
-    })?;
-    Some(format!(
-        "service {} runs a database in {place} too, and two servers damage their files; remove one",
-        second.annotations.name
-    ))
+    let known = old.map(|old| rivals(state, old)).unwrap_or_default();
+    if let Some(rival) = rivals(state, spec).iter().find(|rival| !known.contains(rival)) {
+        let Refusal { cause, hint } = describe_rival(rival);
+        return refuse(&cause, &hint);
+    }
+    Ok(())
 }
 
-/// A backup container may have the image and the directory of its database, but not its command.
-fn run_same_server(left: &ServiceSpec, right: &ServiceSpec) -> bool {
-    let runs = |spec: &ServiceSpec| {
-        matches!(spec.mode, ServiceMode::Replicated { replicas: 1.. })
-            && spec.options.stopped.is_none()
-    };
-    let containers = left.task.container().zip(right.task.container());
+/// Returns the services that share their data directory with a second server, by name.
+pub fn second_servers(state: &State) -> Vec<(&str, Refusal)> {
+    let mut found = Vec::new();
+    for spec in state.services().iter().map(|service| &service.spec) {
+        let problem = crowded_directory(state, spec)
+            .map(|crowded| describe_replicas(&crowded))
+            .or_else(|| rivals(state, spec).first().map(describe_rival));
+        found.extend(problem.map(|problem| (spec.annotations.name.as_str(), problem)));
+    }
+    found
+}
 
-    runs(left)
-        && runs(right)
-        && containers
-            .is_some_and(|(left, right)| left.command == right.command && left.args == right.args)
+fn describe_replicas(CrowdedDirectory { place, tasks }: &CrowdedDirectory) -> Refusal {
+    Refusal {
+        cause: format!(
+            "{tasks} replicas can share one directory in {place}, which damages a database"
+        ),
+        hint: "run one replica, or give each its own data, with {{.Task.Slot}} in the volume's \
+               name or with x-members: true; if these are not the files of a database, set \
+               x-multi-writer: true"
+            .to_owned(),
+    }
+}
+
+fn describe_rival(Rival { service, place }: &Rival<'_>) -> Refusal {
+    Refusal {
+        cause: format!(
+            "service {service} runs a database in {place} too, and two servers damage their files"
+        ),
+        hint: "stop or remove one of the two, or give each its own volume; if you have renamed \
+               it, add --remove-orphans or --prune"
+            .to_owned(),
+    }
 }
 
 /// Suggests `x-members` when a deploy makes peers of services with separate data. Only the first

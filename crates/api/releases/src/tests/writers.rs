@@ -299,22 +299,99 @@ fn a_rename_without_a_release_waits_for_the_removed_service() {
     assert_eq!(shop.writer(), "shop_postgres");
 }
 
+fn with_replicas(spec: ServiceSpec, replicas: u64) -> ServiceSpec {
+    ServiceSpec { mode: ServiceMode::Replicated { replicas }, ..spec }
+}
+
+impl Shop {
+    fn try_update(&mut self, name: &str, spec: ServiceSpec) -> std::result::Result<(), String> {
+        let update = service::ServiceUpdate::to(&self.service(name).unwrap(), spec);
+        let now = self.0.now;
+        let updated = self.0.write(|draft, _| service::update(draft, update, now));
+        updated.map(drop).map_err(|error| error.to_string())
+    }
+}
+
 #[test]
-fn a_second_database_server_on_one_directory_gets_a_warning() {
+fn no_command_adds_a_server_to_the_directory_of_a_database() {
     let mut shop = Shop::new();
-    shop.deploy(&[database("db", "postgres:16")]);
-    let warnings = |spec: &ServiceSpec| service::warnings(&shop.0.state, None, spec).concat();
+    let db = database("db", "postgres:16");
+    shop.deploy(std::slice::from_ref(&db));
 
-    let mut second = database("other", "postgres:17");
-    assert!(warnings(&second).contains("service shop_db runs a database in shop_data too"));
-    second.task.container_mut().unwrap().args = vec!["pg_basebackup".to_owned()];
-    assert_eq!(warnings(&second), "");
+    let mut autoscaled = db.clone();
+    autoscaled.options.autoscale = Some("max=2,cpu=1".parse().unwrap());
+    for spec in [with_replicas(db, 2), autoscaled] {
+        let refused = shop.try_update("db", spec).unwrap_err();
+        assert!(refused.contains("2 replicas can share one directory in shop_data"), "{refused}");
+    }
 
-    for (image, is_database) in [("bitnami/mariadb-galera:11", true), ("mongo-express", false)] {
-        let mut replicas = spec("db", image);
-        replicas.mode = ServiceMode::Replicated { replicas: 3 };
-        replicas.task.container_mut().unwrap().mounts =
-            vec![volume("shop_data", &[(types::claim::COPIES_LABEL, "one")])];
-        assert_eq!(warnings(&replicas).contains("3 replicas share one directory"), is_database);
+    let renamed = [database("postgres", "postgres:17")];
+    let refused = shop.send(&ADMIN, &shop.request(&renamed)).unwrap_err().to_string();
+    assert!(refused.contains("service shop_db runs a database in shop_data too"), "{refused}");
+
+    shop.start_and_remove(&renamed, "db");
+    assert_eq!(shop.finish_with_one_writer().outcome, "deployed");
+}
+
+#[test]
+fn a_stored_second_server_is_reported_and_can_be_removed_but_not_restored() {
+    let mut shop = Shop::new();
+    let db = |replicas| with_replicas(database("db", "postgres:16"), replicas);
+    shop.deploy(&[db(1)]);
+    let stored = Service { spec: db(3).into(), ..Service::clone(&shop.service("db").unwrap()) };
+    let store = Action::Update(stored.into());
+    shop.0.write(|draft, _| control_base::crud::run(draft, store)).unwrap();
+    let reported = |shop: &Shop| control::volume::databases::second_servers(&shop.0.state).len();
+    assert_eq!(reported(&shop), 1);
+
+    assert!(shop.try_update("db", db(4)).is_err());
+    for replicas in [3, 2, 1] {
+        shop.try_update("db", db(replicas)).unwrap();
+    }
+    assert_eq!(reported(&shop), 0);
+
+    let rollback = service::ServiceUpdate::roll_back(&shop.service("db").unwrap());
+    let now = shop.0.now;
+    assert!(shop.0.write(|draft, _| service::update(draft, rollback, now)).is_err());
+}
+
+#[test]
+fn a_deploy_may_pass_a_database_to_a_service_that_comes_first_in_its_file() {
+    let mut shop = Shop::new();
+    shop.deploy(&[database("old", "postgres:16")]);
+
+    for (replicas, refusals) in [(0, 0), (1, 1)] {
+        let mut checker = service::check::Checker::new(&shop.0.state, shop.0.now);
+        let old = with_replicas(database("old", "postgres:16"), replicas);
+        for spec in [database("new", "postgres:16"), old] {
+            let change = Some(pb::proposed_change::Change::Service((&spec).into()));
+            checker.check(pb::ProposedChange { change }).unwrap();
+        }
+        assert_eq!(checker.finish().refusals.len(), refusals);
+    }
+}
+
+#[test]
+fn one_replica_stops_first_whatever_its_order_and_its_canary() {
+    let mut shop = slow_shop();
+    let db = |image, canary| {
+        let mut db = database("db", image);
+        let order = types::service::UpdateOrder::StartFirst;
+        db.update = Some(types::service::UpdateConfig { order, ..Default::default() });
+        db.options.canary = canary;
+        db
+    };
+    shop.deploy(&[db("db:1", 0)]);
+
+    for (image, canary) in [("db:2", 0), ("db:3", 1)] {
+        shop.try_update("db", db(image, canary)).unwrap();
+        let is_updated = |state: &State| {
+            let tasks = state.tasks().iter().filter(|task| task.status.state == TaskState::Running);
+            let images: Vec<_> =
+                tasks.map(|task| task.spec().container().unwrap().image.as_str()).collect();
+            assert!(images.len() <= 1, "{images:?} run at the same time");
+            images == [image]
+        };
+        shop.0.run_until(is_updated).unwrap();
     }
 }

@@ -3,6 +3,7 @@
 //! Unless the deploy prunes, the old service would keep running beside its successor, on the same
 //! volume. Only the client can tell, because the leader does not know what the files declare. An
 //! orphan may also come from another file of the project, so it is never removed on a guess.
+//! The leader itself refuses a second server of a well-known database.
 
 use compose::Dialect;
 use manager_client::client::Client;
@@ -16,10 +17,6 @@ use types::{ServiceMode, ServiceSpec, host_path};
 use crate::identity::without_identity;
 use crate::plan::Plan;
 use crate::preserve::normalized;
-
-/// The images whose servers never share a data directory, whatever their versions and settings.
-const DATABASES: [&str; 8] =
-    ["mariadb", "mongo", "mysql", "pgvector", "postgis", "postgres", "postgresql", "timescaledb"];
 
 /// How much a new service resembles one that the files no longer declare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,20 +121,14 @@ impl Plan {
 fn likeness(old_spec: &ServiceSpec, new_spec: &ServiceSpec) -> Option<Likeness> {
     let old = old_spec.task.container()?;
     let new = new_spec.task.container()?;
-    let image = image_name(old);
     let shares_data = written_mounts(old)
         .any(|mount| written_mounts(new).any(|other| is_same_source(mount, other)));
-    if !shares_data || image != image_name(new) {
+    if !shares_data || image_name(old) != image_name(new) {
         return None;
     }
 
-    let is_database = image.rsplit('/').next().is_some_and(|name| DATABASES.contains(&name));
-    let is_same_instance = if is_database {
-        has_same_data_directory(old, new)
-    } else {
-        has_same_settings(old, new) && has_same_addresses(old_spec, new_spec)
-    };
-    let is_renamed = is_same_instance
+    let is_renamed = has_same_settings(old, new)
+        && has_same_addresses(old_spec, new_spec)
         && old.command == new.command
         && old.args == new.args
         && are_single_and_placed_alike(old_spec, new_spec);
@@ -174,23 +165,6 @@ fn has_mount(container: &ContainerSpec, mount: &Mount) -> bool {
         .mounts
         .iter()
         .any(|other| other.target == mount.target && is_same_source(other, mount))
-}
-
-/// Two databases may share a volume for their dumps, so one common mount is not enough.
-fn has_same_data_directory(old: &ContainerSpec, new: &ContainerSpec) -> bool {
-    let directory = |container: &ContainerSpec| {
-        container.env.iter().find(|variable| variable.starts_with("PGDATA=")).cloned()
-    };
-    let is_data_directory = |mount: &Mount| {
-        let is_standard = ["/var/lib/", "/data", "/bitnami/"]
-            .iter()
-            .any(|prefix| mount.target.starts_with(prefix));
-        is_standard || directory(old).is_some_and(|variable| variable.contains(&mount.target))
-    };
-
-    directory(old) == directory(new)
-        && written_mounts(old).any(is_data_directory)
-        && written_mounts(old).all(|mount| !is_data_directory(mount) || has_mount(new, mount))
 }
 
 fn has_same_settings(old: &ContainerSpec, new: &ContainerSpec) -> bool {

@@ -111,14 +111,17 @@ fn a_writer_gets_a_minute_and_then_stops_first() {
 }
 
 #[test]
-fn a_writer_starts_first_if_its_service_says_so() {
-    let (mut cluster, originals) = site(1, |spec| {
-        writer(spec);
-        start_first(spec);
-    });
-    stall(&mut cluster, &originals);
-    cluster.run(SECOND);
-    assert_eq!((survivors(&cluster, &originals), cluster.created().len()), (1, 2));
+fn a_writer_starts_first_only_if_its_service_says_so_and_has_several_replicas() {
+    for (replicas, created) in [(1, 1), (2, 3)] {
+        let (mut cluster, originals) = site(replicas, |spec| {
+            writer(spec);
+            start_first(spec);
+        });
+        stall(&mut cluster, &originals);
+        cluster.run(SECOND);
+        assert_eq!(survivors(&cluster, &originals), originals.len());
+        assert_eq!(cluster.created().len(), created);
+    }
 }
 
 #[test]
@@ -190,16 +193,16 @@ fn an_update_fails_if_its_task_turns_unhealthy_while_it_is_monitored() {
 
 #[test]
 fn a_writer_stops_first_if_its_service_no_longer_says_otherwise() {
-    let (mut cluster, originals) = site(1, |spec| {
+    let (mut cluster, originals) = site(2, |spec| {
         writer(spec);
         start_first(spec);
     });
     cluster.update(|spec| spec.update = None);
     cluster.run(SECOND);
 
-    report(&mut cluster, &originals, UNHEALTHY);
-    cluster.run(59 * SECOND);
-    assert_eq!(cluster.created().len(), 1);
+    stall(&mut cluster, &originals);
+    cluster.run(SECOND);
+    assert_eq!(cluster.created().len(), 2);
 }
 
 #[test]

@@ -80,8 +80,9 @@ impl Scheduler {
 
         if let Some(writer) = volume_claims::stopping_writer(cycle.view, task) {
             let name = &writer.service_annotations().name;
-            let reason =
-                format!("no suitable node (removed service {name} still writes to its data)");
+            let exists = writer.service_id.is_some_and(|id| cycle.view.services().contains(id));
+            let kind = if exists { "a task of service" } else { "removed service" };
+            let reason = format!("no suitable node ({kind} {name} still writes to its data)");
             if !cycle.report_pending(task, &reason) {
                 self.pins.set_stale(task.id);
             }

@@ -100,6 +100,6 @@ pub(super) fn project_path(mount: &Mount) -> Option<PathBuf> {
     }
 }
 
-pub(super) fn subpath(mount: &Mount) -> &str {
+pub(crate) fn subpath(mount: &Mount) -> &str {
     mount.volume.as_ref().map_or("", |volume| &volume.subpath)
 }

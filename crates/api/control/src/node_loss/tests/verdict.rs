@@ -27,6 +27,28 @@ fn a_paired_volume_and_a_service_without_data_survive() {
 }
 
 #[test]
+fn one_writer_on_shared_storage_waits_and_the_remedy_names_the_key() {
+    for is_allowed in [false, true] {
+        let mut app = service("app", &["nas"]);
+        let mount = &mut app.task.container_mut().unwrap().mounts[0];
+        let labels = &mut mount.volume.get_or_insert_default().labels;
+        labels.insert(types::claim::COPIES_LABEL.to_owned(), "shared".to_owned());
+        if is_allowed {
+            labels.insert(types::claim::EXCLUSIVE_LABEL.to_owned(), "false".to_owned());
+        }
+        let mut world = World::new();
+        world.deploy_on(2, app);
+
+        let found = obstacles(&world, "", THREE);
+        assert_eq!(found.len(), usize::from(!is_allowed), "{found:?}");
+        for obstacle in found {
+            assert_eq!(obstacle.problem, "if n2 fails, service app waits for volume nas");
+            assert!(obstacle.remedy.contains("`x-exclusive: false`"), "{}", obstacle.remedy);
+        }
+    }
+}
+
+#[test]
 fn each_cause_is_listed_once_and_the_lack_of_a_quorum_hides_none() {
     let mut world = World::new();
     world.enable_ingress(&[]);

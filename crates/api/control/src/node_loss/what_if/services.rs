@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use orchestrator::{Absence, absence};
-use types::container::MountKind;
+use types::container::{Mount, MountKind};
 use types::{NodeId, Service, ServiceId, Task, TaskState, host_path};
+use volume_claims::continuity::node_path;
+use volume_claims::sole_writer;
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::service_impact::Outcome;
 
@@ -185,9 +187,12 @@ impl Comparison<'_> {
 
     /// Why a task without a pinned volume waits for its node.
     fn explain_bound(&self, task: &Task) -> Verdict {
-        let mut mounts = volume_claims::named_volumes(&task.service_spec);
-        match mounts.find(|mount| volume_claims::is_exclusive(mount)) {
-            Some(mount) => Verdict::new(Outcome::Waits, format!("volume {}", mount.source)),
+        match fenced_mount(self.after, task) {
+            Some(mount) => {
+                let kind = if node_path(mount).is_some() { "path" } else { "volume" };
+                let source = node_path(mount).unwrap_or(&mount.source);
+                Verdict::new(Outcome::Waits, format!("{kind} {source}"))
+            }
             None if types::members::is_member(&task.service_spec) => Verdict::new(
                 Outcome::NoRoom,
                 "every other node that could run it has a member of its set",
@@ -232,6 +237,24 @@ impl Comparison<'_> {
         }
         causes
     }
+}
+
+/// Returns the mount without a claim to which the successor of a task must not write beside it.
+fn fenced_mount<'a>(state: &State, task: &'a Task) -> Option<&'a Mount> {
+    let mut mounts = volume_claims::named_volumes(&task.service_spec);
+    sole_writer::awaited_mount(state, task, &task.service_spec)
+        .or_else(|| mounts.find(|mount| volume_claims::is_exclusive(mount)))
+}
+
+/// Whether a service that waits does so only to remain the sole writer of shared storage.
+pub(super) fn waits_as_sole_writer(state: &State, impact: &pb::ServiceImpact) -> bool {
+    let services = state.services().by_name(&impact.name);
+    let mut tasks = services.flat_map(|service| state.tasks().of_service(service.id));
+    tasks.any(|task| {
+        runs(state, task)
+            && volume_claims::pinned_volume(state, task).is_none()
+            && sole_writer::awaited_mount(state, task, &task.service_spec).is_some()
+    })
 }
 
 /// Returns a host path that a service reads, if it moves to a node on which it did not run.

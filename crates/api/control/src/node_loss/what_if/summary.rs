@@ -7,7 +7,7 @@ use wire::swarm::v1::node_impact::Quorum;
 use wire::swarm::v1::route_failure::Cause;
 use wire::swarm::v1::service_impact::Outcome;
 
-use super::services::{is_down, set_of};
+use super::services::{is_down, set_of, waits_as_sole_writer};
 use crate::node_loss::{clause, sets};
 use crate::{Member, hint};
 
@@ -22,6 +22,8 @@ pub(super) const RESTORE_MEMBERS: &str =
 pub(super) const MAKE_ROOM: &str = "add a node, or relax the service's constraints or reservations";
 pub(super) const RUN_ELSEWHERE: &str =
     "run the service on a second node, or give it a restart policy";
+pub(super) const ALLOW_FAILOVER: &str =
+    "if a second writer does no harm during an outage, set `x-exclusive: false` on that mount";
 pub(super) const PUSH_AGAIN: &str = "push the image again once all managers are reachable";
 pub(super) const KEEP_DATA: &str = "if that data matters, keep it in a pinned volume with a backup";
 
@@ -190,6 +192,11 @@ pub(super) fn remedy(
     } else if !only_dumped(impact).is_empty() {
         "a recovery would then need --allow-empty, and you would load each dump yourself"
     } else if has(Outcome::Waits) {
+        let mut waiting =
+            impact.services.iter().filter(|service| service.outcome() == Outcome::Waits);
+        if waiting.all(|service| waits_as_sole_writer(state, service)) {
+            return ALLOW_FAILOVER.to_owned();
+        }
         let recover = hint::recover(state, node);
         return format!("{recover} would then restore the backups");
     } else if has(Outcome::Stops) {

@@ -14,7 +14,7 @@ use wire::swarm::v1::route_failure::Cause;
 use wire::swarm::v1::service_impact::Outcome;
 
 use super::replication::Effect;
-use super::services::is_down;
+use super::services::{is_down, waits_as_sole_writer};
 use super::{Forecast, summary};
 use crate::ingress::address::status as address;
 use crate::node_loss::{clause, sets};
@@ -185,6 +185,9 @@ impl<'a> Verdict<'a> {
             let pb::ServiceImpact { name, reason, .. } = service;
             let (topic, effect, remedy) = match service.outcome() {
                 Outcome::Waits | Outcome::MovesWithoutData if explained.contains(name) => continue,
+                Outcome::Waits if waits_as_sole_writer(self.forecast.before, service) => {
+                    (Topic::Data, format!("waits for {reason}"), summary::ALLOW_FAILOVER)
+                }
                 Outcome::Waits => {
                     (Topic::Data, format!("waits for {reason}"), "set `x-replicated: true`")
                 }
