@@ -14,10 +14,6 @@ use crate::out;
 use crate::parse::scalar;
 use crate::wait::WaitArgs;
 
-const BACKUPS_OUTDATED: &str = "Existing backups hold the old root CA, and nodes will not \
-    connect to a manager restored from them. When the rotation is complete, run \
-    `swarmctl cluster backup FILE`.";
-
 /// Flags of `ca`: those of `docker swarm ca`, and `--abort`.
 #[derive(Debug, Args)]
 pub(crate) struct CaArgs {
@@ -61,7 +57,7 @@ pub(crate) async fn run(client: &Client, args: &CaArgs) -> Result<()> {
         retry_on_conflict(async || update_ca_config(client, args.abort, requested.clone()).await)
             .await?;
     if outgoing_root.is_some() && args.rotate && !args.wait.quiet {
-        out::note(BACKUPS_OUTDATED);
+        out::note(root_ca::BACKUPS_OUTDATED);
     }
 
     if args.wait.detach {

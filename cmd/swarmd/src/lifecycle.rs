@@ -107,7 +107,7 @@ async fn monitor(node: &mut Node, mut reporter: Reporter, resumes: bool) -> anyh
 
     // Print tokens only for `swarmd init`, never to the journal of a daemon on standby.
     if resumes {
-        ready.join_tokens = None;
+        ready.worker_token = None;
         ready.unlock_key = None;
     }
 

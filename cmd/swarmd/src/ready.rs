@@ -13,11 +13,10 @@ Every change made after that time is undone:
   - Volumes moved since then are found again. Until every node has reconnected or is removed, tasks
     with pinned volumes may wait to start.
   - Nodes removed since then are members again. Remove each with `swarmctl node rm --force NODE`.
-  - Join tokens rotated since then are valid again. Rotate them with
-    `swarmctl join-token --rotate manager` and `swarmctl join-token --rotate worker`.
   - Users, their tokens, stored variables and alert receivers are those of the backup. If you have
     removed a user or revoked a token since then, check `swarmctl user ls` and do it again.
-  - Secrets, configs, the unlock key and the root CA are those of the backup.";
+  - Secrets, configs, the unlock key and the root CA are those of the backup.
+The join tokens are new.";
 
 /// Reports readiness to systemd and on standard output, and ignores write failures.
 pub(crate) fn announce(ready: &Ready) {
@@ -31,7 +30,7 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
         write_summary(out, restored)?;
     }
 
-    if let Some((worker, manager)) = &ready.join_tokens {
+    if let Some(worker) = &ready.worker_token {
         if !ready.other_addrs.is_empty() {
             let others = ready.other_addrs.join(", ");
             writeln!(
@@ -40,7 +39,10 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
             )?;
         }
         writeln!(out, "to add a worker:  swarmd join --token {worker} --detach {addr}")?;
-        writeln!(out, "to add a manager: swarmd join --token {manager} --detach {addr}")?;
+        writeln!(
+            out,
+            "that token expires within two days; `swarmctl join-token` prints the current ones"
+        )?;
     }
 
     if !ready.unreached_managers.is_empty() {

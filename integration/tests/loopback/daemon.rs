@@ -104,8 +104,11 @@ fn a_detached_daemon_supports_status_sighup_and_stop() -> anyhow::Result<()> {
     name.with(&[&cluster.node(0).endpoint()]).run(cluster, node)?;
     cluster.stop(node)?;
     cluster.swarmd(node, &["leave"])?.ok()?;
-    let join = advice("to add a manager: swarmd join --token {manager} --detach {addr}");
-    join.printed_in(&init_output)?.run(cluster, node)?;
+    assert_eq!(init_output.matches("SWMTKN").count(), 1, "{init_output}");
+    let print = advice("`swarmctl join-token` prints the current ones").printed_in(&init_output)?;
+    let token_output = print.with(&["manager"]).run(cluster, 0)?;
+    let join = advice("    swarmd join --token {token} --detach {address}");
+    join.printed_in(&token_output)?.run(cluster, node)?;
     cluster.wait_voters(0, 2)
 }
 

@@ -77,6 +77,8 @@ fn a_worker_that_missed_a_rotation_says_so_and_so_does_the_manager() -> Result<(
     let before = processes(&cluster, "web");
     cluster.kill(1)?;
     cluster.ctl_ok(0, &["node", "rm", "--force", "n2"])?;
+    // After two rotations, the worker cannot verify the manager, and so believes nothing.
+    rotate(&cluster)?;
     rotate(&cluster)?;
     let output = start_outdated(&mut cluster, 1)?;
     ensure!(!output.contains("new addresses"), "{output}");

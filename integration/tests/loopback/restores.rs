@@ -137,9 +137,6 @@ fn a_restore_on_a_worker_promotes_it_and_lists_the_changes_to_repeat() -> Result
     ensure!(cluster.ctl_ok(1, &["node", "inspect", "n2"])?.contains("ssd"));
     let remove = advice("Remove each with `swarmctl node rm --force NODE`").printed_in(&stderr)?;
     remove.with(&["n3"]).run(&mut cluster, 1)?;
-    let rotate =
-        advice("`swarmctl join-token --rotate manager` and `swarmctl join-token --rotate worker`");
-    rotate.printed_in(&stderr)?.run(&mut cluster, 1)?;
     ensure!(tokens(&cluster, 1)?.iter().all(|new| !leaked.contains(new)));
     let addr = cluster.node(1).endpoint();
     refusal(&mut cluster, 2, &["run", "--manager", &addr], 4)?;

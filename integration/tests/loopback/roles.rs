@@ -77,7 +77,7 @@ fn a_manager_can_demote_itself_and_then_points_to_other_managers() -> anyhow::Re
 }
 
 #[test]
-fn removing_a_manager_that_keeps_its_keys_says_how_to_rotate_them() -> anyhow::Result<()> {
+fn removing_a_manager_that_keeps_its_keys_rotates_them() -> anyhow::Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(3, 0)?;
     let remove = |cluster: &Cluster, name: &str| {
@@ -88,22 +88,25 @@ fn removing_a_manager_that_keeps_its_keys_says_how_to_rotate_them() -> anyhow::R
         })
     };
 
+    let (root, token) = (cluster.ctl_ok(0, &["ca"])?, cluster.token(0, Role::Manager)?);
     cluster.kill(2)?;
     cluster.ctl_ok(0, &["node", "demote", "--detach", "n3"])?;
-    let warnings = remove(&cluster, "n3")?;
+    let notes = remove(&cluster, "n3")?;
+    assert!(notes.contains("root CA are rotated"), "{notes}");
+    let progress = advice("`swarmctl ca` lists the nodes that it waits for");
+    assert_ne!(progress.run(&mut cluster, 0)?.trim(), root.trim());
+    assert_ne!(cluster.token(0, Role::Manager)?, token);
+
+    // The managers reject its certificate, but it still learns that it has to stop its tasks.
+    cluster.start(2, &["run"])?;
+    assert_eq!(cluster.ended(2, 2 * SOON)?.code(), Some(4));
 
     // This manager learns of its demotion, and deletes the cluster state.
+    let token = cluster.token(0, Role::Manager)?;
     cluster.ctl_ok(0, &["node", "demote", "n2"])?;
     cluster.ctl_ok(0, &["node", "rotate-certificate", "n2"])?;
     assert_eq!(remove(&cluster, "n2")?, "");
-
-    let token = cluster.token(0, Role::Manager)?;
-    let rotate = advice(
-        "run `swarmctl join-token --rotate manager`, `swarmctl join-token --rotate worker` and \
-         `swarmctl ca --rotate`",
-    );
-    rotate.printed_in(&warnings)?.run(&mut cluster, 0)?;
-    assert_ne!(cluster.token(0, Role::Manager)?, token);
+    assert_eq!(cluster.token(0, Role::Manager)?, token);
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use manager_client::root_ca;
 use types::capacity::{OVERCOMMIT_LABEL, Overcommit};
 use types::level::{LevelPolicy, POLICY_LABEL};
 use types::options::ClusterOptions;
+use types::token_expiry::WORKER_LIFETIME_LABEL;
 use types::user_port::{self, UserPort};
 use wire::api::{self, ClusterSpec};
 use wire::swarm::v1::{
@@ -36,6 +37,9 @@ pub(crate) struct UpdateArgs {
     /// How long after its certificate has expired a worker can still rejoin (default: 720h)
     #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
     cert_grace: Option<Duration>,
+    /// Time after which a join token for workers expires at the latest (default: 48h)
+    #[arg(long, value_name = "DURATION", value_parser = scalar::duration)]
+    worker_token_lifetime: Option<Duration>,
     /// External CA that signs node certificates: protocol=cfssl,url=URL[,cacert=FILE]; "" for none
     #[arg(long, value_name = "SPEC")]
     external_ca: Vec<String>,
@@ -318,6 +322,9 @@ fn apply_label_flags(spec: &mut ClusterSpec, args: &UpdateArgs) -> Result<()> {
     }
     if let Some(grace) = args.cert_grace {
         labels.insert(pki::expired_renewal::GRACE_LABEL.into(), grace.as_secs().to_string());
+    }
+    if let Some(lifetime) = args.worker_token_lifetime {
+        labels.insert(WORKER_LIFETIME_LABEL.into(), lifetime.as_secs().to_string());
     }
     if let Some(port) = args.user_port {
         labels.insert(user_port::LABEL.into(), port.to_string());

@@ -139,16 +139,11 @@ async fn admit(client: &Client, request: AdmitRequest) -> Result<()> {
 async fn remove(client: &Client, name: &str, force: bool) -> Result<()> {
     let node = resolve::node(client, name).await?;
     let request = api::RemoveNodeRequest { node_id: node.id.clone(), force };
-    let attempt = format!("remove node {name}");
-    match call(&attempt, client.control().remove_node(request)).await {
+    match manager_client::removed_manager::remove_node(client, name, request).await {
         // The manager returns Docker's message, which has no hint.
         Err(error) if error.to_string().contains(MUST_BE_DEMOTED) => Err(CliError::Failed(
             format!("{error}; make it a worker first with `swarmctl node demote {name}`"),
         )),
-        Err(error) => Err(error),
-        Ok(_) => {
-            manager_client::removed_manager::advise_rotation(&node);
-            Ok(())
-        }
+        outcome => outcome,
     }
 }

@@ -7,10 +7,12 @@ use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
+use manager_client::client::{Client, call};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
+use wire::api;
 
 use crate::cli::DevArgs;
 
@@ -76,32 +78,32 @@ impl Nodes {
 
         let listen = free_address(0)?;
         let mut output = self.spawn("manager-1", &["init", "--listen-addr", &listen])?;
-        let lines = self.until_ready("manager-1", &mut output).await?;
+        self.until_ready("manager-1", &mut output).await?;
 
-        let token = |role: &str| -> anyhow::Result<String> {
-            let line = lines.iter().find(|line| line.starts_with(&format!("to add a {role}:")));
-            let token = line.and_then(|line| {
-                line.split_whitespace().skip_while(|word| *word != "--token").nth(1)
-            });
-            token.map(str::to_owned).context("the first manager printed no join token")
-        };
-        let worker_token = token("worker")?;
-        let manager_token = token("manager")?;
-
+        let tokens = self.join_tokens().await?;
         for number in 2..=self.managers {
-            self.join(&format!("manager-{number}"), &manager_token, &listen).await?;
+            self.join(&format!("manager-{number}"), &tokens.manager, &listen).await?;
         }
         for number in 1..=self.workers {
-            self.join(&format!("worker-{number}"), &worker_token, &listen).await?;
+            self.join(&format!("worker-{number}"), &tokens.worker, &listen).await?;
         }
         Ok(())
+    }
+
+    async fn join_tokens(&self) -> anyhow::Result<api::JoinTokens> {
+        let client = Client::connect(&self.control_socket()).await?;
+        let request = api::ListClustersRequest::default();
+        let listed = call("read the join tokens", client.control().list_clusters(request)).await?;
+
+        let root = listed.clusters.into_iter().find_map(|cluster| cluster.root_ca);
+        root.and_then(|root| root.join_tokens).context("the first manager has no join tokens")
     }
 
     async fn join(&mut self, name: &str, token: &str, manager: &str) -> anyhow::Result<()> {
         let listen = free_address(self.running.len())?;
         let args = ["join", "--token", token, manager, "--listen-addr", &listen];
         let mut output = self.spawn(name, &args)?;
-        self.until_ready(name, &mut output).await.map(drop)
+        self.until_ready(name, &mut output).await
     }
 
     fn spawn(&mut self, name: &str, args: &[&str]) -> anyhow::Result<Output> {
@@ -137,14 +139,12 @@ impl Nodes {
         Ok(BufReader::new(output).lines())
     }
 
-    async fn until_ready(&self, name: &str, output: &mut Output) -> anyhow::Result<Vec<String>> {
-        let mut lines = Vec::new();
+    async fn until_ready(&self, name: &str, output: &mut Output) -> anyhow::Result<()> {
         while let Some(line) = output.next_line().await? {
             if line.starts_with(crate::detach::READY) {
                 say!("  {name}: {line}");
-                return Ok(lines);
+                return Ok(());
             }
-            lines.push(line);
         }
         let log = self.dir(name).join("log");
         anyhow::bail!("{name} did not start: {}", last_line(&log))

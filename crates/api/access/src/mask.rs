@@ -336,6 +336,7 @@ impl<'a> Mask<'a> {
             Object::Cluster(row) => {
                 let mut cluster = types::Cluster::clone(&row);
                 cluster.root_ca = Default::default();
+                cluster.token_ages = Default::default();
                 cluster.spec.ca = Default::default();
                 cluster.spec.default_log_driver = None;
                 cluster.unlock_keys.clear();

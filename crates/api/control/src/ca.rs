@@ -1,4 +1,5 @@
-//! The cluster's certificate authority: node certificates and root rotation.
+//! The cluster's certificate authority: join tokens, node certificates and root rotation.
 
 pub mod certificate;
+pub mod join_tokens;
 pub mod rotation;

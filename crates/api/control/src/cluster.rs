@@ -7,12 +7,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cluster_state::{Draft, State};
-use pki::JoinToken;
 use pki::expired_renewal::GRACE_LABEL;
+use types::token_expiry::{WORKER_LIFETIME_LABEL, parse_lifetime};
 use types::user_port::{self, UserPort};
-use types::{Cluster, ClusterSpec, Entropy};
+use types::{Cluster, ClusterSpec, Entropy, NodeRole};
 use wire::api;
 
+use crate::ca::join_tokens;
 use crate::crud;
 use crate::error::ControlError;
 use crate::filter::CommonFilters;
@@ -61,6 +62,7 @@ pub fn update(
         keep_ticks(&cluster.spec, &mut spec)?;
         check_supported(&cluster.spec, &spec)?;
         check_user_port(&cluster.spec, &spec)?;
+        check_token_lifetime(&cluster.spec, &spec)?;
         overcommit::admit(draft.state(), &cluster.spec, &mut spec)?;
         cluster.spec = spec;
     }
@@ -69,13 +71,12 @@ pub fn update(
     lock::update_unlock_key(&mut cluster, rotation.manager_unlock_key, entropy)?;
     let is_key_changed = seal::unlock_key(&cluster) != previous_key;
 
-    let root = cluster.root_ca.ca_cert.clone();
-    let tokens = &mut cluster.root_ca.join_tokens;
+    let now = draft.state().time();
     if rotation.worker_join_token {
-        tokens.worker = fresh_token(&root, entropy);
+        join_tokens::revoke(&mut cluster, NodeRole::Worker, now, entropy);
     }
     if rotation.manager_join_token {
-        tokens.manager = fresh_token(&root, entropy);
+        join_tokens::revoke(&mut cluster, NodeRole::Manager, now, entropy);
     }
 
     let updated = crud::update(draft, cluster, State::clusters)?;
@@ -84,15 +85,6 @@ pub fn update(
         crate::state_backups::make_due(draft)?;
     }
     Ok(updated)
-}
-
-/// Generates a join token for a root certificate.
-pub fn fresh_token(root_pem: &[u8], entropy: &mut dyn Entropy) -> String {
-    let mut secret = [0; 16];
-    for half in secret.as_chunks_mut().0 {
-        *half = entropy.next_u64().to_be_bytes();
-    }
-    JoinToken::new(root_pem, secret).to_string()
 }
 
 /// Rejects changes to the raft ticks, which are fixed. A client may omit them.
@@ -134,6 +126,17 @@ fn check_user_port(old: &ClusterSpec, new: &ClusterSpec) -> Result<()> {
         None | Some(Ok(_)) => Ok(()),
         Some(Err(why)) => Err(ControlError::Argument(format!("label {}: {why}", user_port::LABEL))),
     }
+}
+
+fn check_token_lifetime(old: &ClusterSpec, new: &ClusterSpec) -> Result<()> {
+    let [old, new] = [old, new].map(|spec| spec.annotations.labels.get(WORKER_LIFETIME_LABEL));
+    if old == new || new.is_none_or(|seconds| parse_lifetime(seconds).is_some()) {
+        return Ok(());
+    }
+
+    Err(ControlError::Argument(format!(
+        "label {WORKER_LIFETIME_LABEL}: expected a number of seconds, and at least one hour"
+    )))
 }
 
 /// Returns the address on which the cluster's setting tells every manager to serve users.

@@ -294,17 +294,27 @@ fn blacklist(draft: &mut Draft, node: &Node, now: Timestamp) -> Result<()> {
     // An earlier certificate may outlast the newest one if the lifetime was shortened in between.
     let lifetime = cluster.spec.ca.node_cert_expiry.unwrap_or_default();
     let longest = now.plus(lifetime.max(types::defaults::NODE_CERT_EXPIRY));
-    let expiry = certificate_expiry(node).map_or(longest, |newest| newest.max(longest));
+    let expiry = certified_identity(node).map_or(longest, |newest| newest.not_after.max(longest));
 
     cluster.blacklisted_certificates.retain(|_, e| e.plus(BLACKLIST_MARGIN) > now);
     cluster.blacklisted_certificates.insert(node.id.to_string(), expiry);
     crud::update(draft, cluster, State::clusters).map(drop)
 }
 
-fn certificate_expiry(node: &Node) -> Option<Timestamp> {
+/// Returns what the last certificate that a node was issued says about it.
+fn certified_identity(node: &Node) -> Option<pki::Identity> {
     let pem = std::str::from_utf8(&node.certificate.certificate).ok()?;
-    let chain = pki::NodeChain::parse(pem).ok()?;
-    Some(chain.claimed_identity().ok()?.not_after)
+    pki::NodeChain::parse(pem).ok()?.claimed_identity().ok()
+}
+
+/// Returns whether the disk of a node may still have the join tokens and the key of the root CA.
+///
+/// A manager deletes the cluster state when it leaves, or when it learns of its demotion. In the
+/// second case it also fetches a worker's certificate.
+pub fn keeps_cluster_keys(node: &Node) -> bool {
+    let is_manager = node.role == NodeRole::Manager
+        || certified_identity(node).is_some_and(|identity| identity.role == NodeRole::Manager);
+    is_manager && node.status.message != types::message::HAS_LEFT
 }
 
 /// Orphans as many tasks as fit into one transaction. Returns whether that was all of them.

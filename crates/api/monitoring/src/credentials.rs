@@ -1,4 +1,5 @@
-//! Reports the tokens and client certificates of users that expire soon, or have just expired.
+//! Reports the tokens and client certificates of users that expire soon, or have just expired, and
+//! machines that try to join with an expired token.
 
 use std::time::Duration;
 
@@ -29,6 +30,23 @@ pub(super) fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
         problems.extend(credentials.into_iter().map(|credential| describe(user, credential, now)));
     }
     problems
+}
+
+/// Reports refused machines, because nobody reads the output of an unattended join.
+pub(super) fn refused_joins(state: &State, now: Timestamp) -> Option<Problem> {
+    let refused = control::ca::join_tokens::refused_joins(state, now);
+    if refused.is_empty() {
+        return None;
+    }
+
+    let addresses: Vec<_> = refused.iter().map(|attempt| attempt.from.to_string()).collect();
+    let text = format!(
+        "{} tried to join with a token that has expired or was rotated\n\
+         hint: get the current token with `swarmctl join-token worker`; for a token in a machine \
+         image, first run `swarmctl cluster update --worker-token-lifetime 8760h`",
+        addresses.join(", ")
+    );
+    Some(problem("join-token-expired", false, ("cluster", ""), &text))
 }
 
 fn describe(user: &User, credential: &Credential, now: Timestamp) -> Problem {

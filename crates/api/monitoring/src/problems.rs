@@ -67,6 +67,7 @@ pub fn list(state: &State, managers: &Managers, wall: Timestamp) -> Vec<Problem>
     problems.extend(of_webhooks(state));
     problems.extend(of_disks(state));
     problems.extend(super::credentials::problems(state, wall));
+    problems.extend(super::credentials::refused_joins(state, now));
     problems.extend(super::deploys::problems(state, now));
     problems.extend(super::git_sources::problems(state, now));
     for tasks in census.services.values() {

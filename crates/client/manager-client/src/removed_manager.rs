@@ -1,39 +1,75 @@
-//! Tells the user what to rotate after removing a manager that still has the cluster's keys.
+//! Removes a node, and reports the keys that the leader replaces if that node was a manager.
 
-use pki::NodeChain;
-use types::message::HAS_LEFT;
-use wire::api::{Node, NodeRole};
+use std::time::Duration;
 
-use crate::out;
-use crate::resolve::Named;
+use pki::rotation::{Goal, Signer};
+use types::cluster::RootCa;
+use types::{Node, NodeState};
+use wire::api;
 
-/// Prints the commands that make a removed node's copy of the keys useless, if it has one. `node`
-/// is its record from before the removal.
-pub fn advise_rotation(node: &Node) {
-    if !keeps_cluster_keys(node) {
-        return;
+use crate::client::{Client, call};
+use crate::error::Result;
+use crate::{list, out, root_ca};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often the command looks whether a rotation has ended.
+const POLLS_MAX: usize = 150;
+
+/// Removes a node. If that starts a root rotation, waits for its end, because the join tokens
+/// change once more and the next command often adds a replacement.
+///
+/// # Errors
+/// Fails if the node is not removed.
+pub async fn remove_node(
+    client: &Client,
+    name: &str,
+    request: api::RemoveNodeRequest,
+) -> Result<()> {
+    // The removal itself reports why the cluster does not answer.
+    let before = root_ca::read(client).await;
+    call(&format!("remove node {name}"), client.control().remove_node(request)).await?;
+
+    let (Ok(before), Ok(after)) = (before, root_ca::read(client).await) else {
+        return Ok(());
+    };
+    if Signer::of(&before).certificate != Signer::of(&after).certificate {
+        out::note(&format!(
+            "Node {name} still has the keys of a manager, so the join tokens and the root CA are \
+             rotated. {}",
+            root_ca::BACKUPS_OUTDATED
+        ));
+        if !wait_for_rotation(client).await.unwrap_or(false) {
+            out::note("The rotation continues. `swarmctl ca` lists the nodes that it waits for.");
+        }
+    } else if before.join_tokens.manager != after.join_tokens.manager {
+        out::note(&format!(
+            "warning: node {name} still has the keys of a manager; the join tokens are rotated, \
+             but the root CA that you supplied is not\n\
+             hint: if the cluster has the key of that root, erase the node's disk or rotate the root"
+        ));
     }
-
-    out::note(&format!(
-        "warning: node {} was a manager and has not left, so its disk still has the join tokens \
-         and the key of the root CA\n\
-         hint: unless you erase that disk, run `swarmctl join-token --rotate manager`, \
-         `swarmctl join-token --rotate worker` and `swarmctl ca --rotate`",
-        node.name()
-    ));
+    Ok(())
 }
 
-/// A manager deletes the cluster state when it leaves, or when it learns of its demotion. In the
-/// second case it also fetches a worker's certificate.
-fn keeps_cluster_keys(node: &Node) -> bool {
-    let has_left = node.status.as_ref().is_some_and(|status| status.message == HAS_LEFT);
-    let is_manager =
-        node.role() == NodeRole::Manager || certified_role(node) == Some(types::NodeRole::Manager);
-    is_manager && !has_left
+/// Returns whether the rotation has ended. It does not wait for nodes that are away.
+async fn wait_for_rotation(client: &Client) -> Result<bool> {
+    for _ in 0..POLLS_MAX {
+        let roots: RootCa = root_ca::read(client).await?;
+        let Some(goal) = Goal::of(&roots) else {
+            return Ok(true);
+        };
+
+        let nodes = list::nodes(client, Vec::new()).await?.into_iter();
+        let mut nodes = nodes.filter_map(|node| Node::try_from(node).ok());
+        if nodes.any(|node| is_away(&node) && goal.blocker(&node).is_some()) {
+            return Ok(false);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(false)
 }
 
-/// Returns the role in the last certificate that the node was issued.
-fn certified_role(node: &Node) -> Option<types::NodeRole> {
-    let pem = std::str::from_utf8(&node.certificate.as_ref()?.certificate).ok()?;
-    Some(NodeChain::parse(pem).ok()?.claimed_identity().ok()?.role)
+fn is_away(node: &Node) -> bool {
+    matches!(node.status.state, NodeState::Down | NodeState::Disconnected)
 }

@@ -16,6 +16,11 @@ use crate::{input, list, out};
 /// The maximum number of nodes that a progress report lists.
 const NAMED_MAX: usize = 10;
 
+/// What the user has to do after a rotation.
+pub const BACKUPS_OUTDATED: &str = "Existing backups hold the old root CA, and nodes will not \
+    connect to a manager restored from them. When the rotation is complete, run \
+    `swarmctl cluster backup FILE`.";
+
 /// Reads the file that a flag names. Returns no bytes if the flag is absent.
 ///
 /// # Errors
@@ -61,12 +66,17 @@ fn authority(spec: &str) -> Result<api::ExternalCa> {
     }
 }
 
-/// Returns the trusted root certificate, and a progress report if a rotation is in progress.
-async fn poll(client: &Client) -> Result<(String, Option<String>)> {
+/// Returns the cluster's root CA, without its keys.
+pub(crate) async fn read(client: &Client) -> Result<RootCa> {
     let request = api::ListClustersRequest::default();
     let listed = call("read the root", client.control().list_clusters(request)).await?;
     let roots = listed.clusters.into_iter().find_map(|cluster| cluster.root_ca);
-    let roots = RootCa::from(roots.unwrap_or_default());
+    Ok(RootCa::from(roots.unwrap_or_default()))
+}
+
+/// Returns the trusted root certificate, and a progress report if a rotation is in progress.
+async fn poll(client: &Client) -> Result<(String, Option<String>)> {
+    let roots = read(client).await?;
     let root = String::from_utf8_lossy(&roots.ca_cert).trim().to_owned();
     let Some(goal) = Goal::of(&roots) else {
         return Ok((root, None));

@@ -189,11 +189,8 @@ async fn remove(
         machine.session.run("leave the cluster", &["leave"]).await?;
     }
     let request = RemoveNodeRequest { node_id: id.to_owned(), force: true };
-    call(&format!("remove node {name}"), client.control().remove_node(request)).await?;
+    removed_manager::remove_node(client, name, request).await?;
     report("removed");
-    if machine.is_none() {
-        removed_manager::advise_rotation(node);
-    }
     record_removal(id, args)?;
 
     for group in replication::list(client, "").await.unwrap_or_default() {

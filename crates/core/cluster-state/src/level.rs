@@ -3,6 +3,7 @@
 //! The cluster state never holds data that is newer than its level, so encoders can ignore levels.
 
 use types::level::NEWEST;
+use types::token_expiry::TokenAges;
 
 use crate::action::{Action, Object};
 use crate::error::ApplyError;
@@ -52,6 +53,9 @@ impl State {
 /// Whether an object has a field or a value that managers of the last release cannot read.
 fn needs_newest_level(object: &Object) -> bool {
     match object {
+        Object::Cluster(cluster) => {
+            cluster.token_ages != TokenAges::default() || !cluster.refused_joins.is_empty()
+        }
         Object::Target(target) => target.default_since.is_set(),
         Object::Inventory(inventory) => {
             let mut copies = inventory.replication.copies.values();

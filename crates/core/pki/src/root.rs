@@ -66,6 +66,17 @@ pub enum RootError {
     Signing(String),
 }
 
+/// Returns whether a root has the name that [`RootCa::generate`] gives it, and so is not one that
+/// an operator has supplied.
+#[must_use]
+pub fn is_generated(certificate_pem: &[u8]) -> bool {
+    let Ok(der) = single(certificate_pem) else {
+        return false;
+    };
+    let subject = parse(&der).map(|certificate| certificate.subject().to_string());
+    subject.is_ok_and(|subject| subject == format!("CN={CA_NAME}"))
+}
+
 // === impl RootCa ===
 
 impl RootCa {

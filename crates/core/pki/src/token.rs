@@ -106,8 +106,8 @@ pub enum TokenMismatch {
     OtherCluster,
     /// The root is right, the secret is not one of the current ones.
     #[error(
-        "join token is not one of this cluster's: it is mistyped, or it has been rotated; print \
-         the current one with `swarmctl join-token`"
+        "join token has expired, has been rotated or is mistyped; print the current one with \
+         `swarmctl join-token`"
     )]
     Rotated,
 }

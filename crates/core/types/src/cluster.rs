@@ -12,6 +12,7 @@ use crate::options::ClusterOptions;
 use crate::reboot::Reboots;
 use crate::secret::SecretBytes;
 use crate::time::Timestamp;
+use crate::token_expiry::{RefusedJoin, TokenAges};
 
 /// Name of the one cluster object.
 pub const CLUSTER_NAME: &str = "default";
@@ -89,6 +90,10 @@ pub struct Cluster {
     pub spec: ClusterSpec,
     /// Root of trust and join tokens.
     pub root_ca: RootCa,
+    /// The ages of the join tokens, and the previous tokens.
+    pub token_ages: TokenAges,
+    /// Attempts to join with an expired token. Some may be outdated.
+    pub refused_joins: Vec<RefusedJoin>,
     /// Keys of the data plane.
     pub network_bootstrap_keys: Vec<EncryptionKey>,
     /// The Lamport clock that orders those keys.
@@ -139,6 +144,8 @@ impl Cluster {
             meta: Meta::default(),
             spec,
             root_ca: RootCa::default(),
+            token_ages: TokenAges::default(),
+            refused_joins: Vec::new(),
             network_bootstrap_keys: Vec::new(),
             encryption_key_lamport_clock: 0,
             blacklisted_certificates: BTreeMap::new(),

@@ -13,6 +13,9 @@ pub const DEFAULT_BACKUPS: u32 = 8;
 /// A replicated volume's copy counts as current only once it has shown that its disk is not older.
 pub const PROVEN_COPIES: u32 = 8;
 
+/// Join tokens expire.
+pub const EXPIRING_TOKENS: u32 = 8;
+
 /// The cluster label that holds the [`LevelPolicy`].
 pub const POLICY_LABEL: &str = "swarmd.feature-level";
 

@@ -69,6 +69,7 @@ pub mod task_state;
 pub mod text;
 pub mod time;
 pub mod timers;
+pub mod token_expiry;
 pub mod user_port;
 pub mod variables;
 mod volumes;

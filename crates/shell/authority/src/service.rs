@@ -1,11 +1,13 @@
 //! Issues node certificates. Each is signed during the request, from committed state, and is stored
 //! before the node receives it.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use cluster_state::{Draft, State};
 use control::ControlError;
 use control::ca::certificate;
+use control::ca::join_tokens::{self, Admission};
 use control::node::witness;
 use pki::Serial;
 use tonic::{Request, Response, Status};
@@ -26,6 +28,8 @@ pub struct Newcomer {
     pub is_swarmd: bool,
     /// Whether it asks to be a witness.
     pub is_witness: bool,
+    /// The address from which it calls.
+    pub from: Option<IpAddr>,
 }
 
 /// The interface that the CA needs from its manager.
@@ -75,9 +79,14 @@ impl<H: Host> Authority<H> {
         csr: Vec<u8>,
         newcomer: Newcomer,
     ) -> Result<Arc<Node>, Status> {
-        let Newcomer { availability, is_swarmd, is_witness } = newcomer;
+        let Newcomer { availability, is_swarmd, is_witness, from } = newcomer;
         let cluster = self.cluster()?;
-        let role = certificate::first_role(&cluster, token).map_err(H::error_status)?;
+        let admit = |draft: &mut Draft| join_tokens::admit(draft, token, from, &mut H::entropy());
+        let role = match self.host.commit(admit).await? {
+            Admission::Granted(role) => role,
+            Admission::Refused(why) => return Err(H::error_status(why)),
+        };
+
         certificate::check_role_supported(role, is_swarmd).map_err(H::error_status)?;
         if is_witness {
             witness::check_join(role).map_err(H::error_status)?;
@@ -89,6 +98,10 @@ impl<H: Host> Authority<H> {
         let node = if is_witness { node.into_witness() } else { node };
         let enter = |draft: &mut Draft| {
             certificate::check_signer(draft.state(), &cluster)?;
+            // The token may have been revoked while the certificate was signed.
+            if let Some(current) = draft.state().cluster() {
+                join_tokens::role_of(current, token)?;
+            }
             certificate::register_node(draft, node)
         };
         let node = self.host.commit(enter).await?;

@@ -21,6 +21,7 @@ mod reboots;
 mod retention;
 mod roles;
 mod root_rotation;
+mod token_expiry;
 mod witness;
 
 use std::path::PathBuf;
@@ -244,6 +245,7 @@ impl Leader {
         self.spawn(components, FeatureLevel::new(self.quorum.clone()));
         self.spawn(components, CertificateExpiry::default());
         self.spawn(components, RootRotation::new());
+        self.spawn(components, token_expiry::TokenExpiry);
         self.spawn(components, DownNodeRemoval::new(self.quorum.clone()));
         self.spawn(components, RebootQueue { quorum: self.quorum.clone() });
 

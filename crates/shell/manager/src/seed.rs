@@ -12,7 +12,7 @@ use types::{
 };
 
 use control::ControlError;
-use control::cluster::fresh_token;
+use control::ca::join_tokens::{begin_lifetimes, fresh_token};
 use control::crud;
 use control::recovery::first_manager;
 
@@ -53,7 +53,9 @@ pub async fn bootstrap(
     let edit = |draft: &mut Draft| -> Result<(), ControlError> {
         let Some(seed) = seed else { return Ok(()) };
         if draft.state().cluster().is_none() {
-            crud::create(draft, initial_cluster(seed), State::clusters)?;
+            let mut cluster = initial_cluster(seed);
+            begin_lifetimes(&mut cluster, draft.state().time());
+            crud::create(draft, cluster, State::clusters)?;
         }
 
         let is_seeded_cluster =

@@ -4,11 +4,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster_state::State;
+use cluster_state::{Draft, State};
+use control::ca::join_tokens;
 use control::{ControlError, recovery};
 use disk_storage::StateDir;
 use raft_node::Storage;
 use raft_store::ReplicatedStore;
+use raft_store::entropy::SystemEntropy;
 use raft_store::quorum::Quorum;
 use raft_store::state_machine::StateSnapshot;
 use raft_store::{clock, raft};
@@ -101,8 +103,9 @@ pub(crate) fn chunks(
     }))
 }
 
-/// Returns the migrated state of a backup with `node` as a manager. For a drill, `seed` replaces
-/// the cluster ID, root CA and join tokens, so that no node of the original cluster can connect.
+/// Returns the migrated state of a backup, with `node` as a manager and new join tokens. For a
+/// drill, `seed` replaces the cluster ID and root CA, so that no node of the original cluster can
+/// connect.
 ///
 /// # Errors
 /// If the changes cannot be applied to the state.
@@ -115,7 +118,13 @@ pub fn restored_state(
     let drill = seed.map(seed::initial_cluster).map(|cluster| (cluster.id, cluster.root_ca));
     let chain = node.chain.pem().as_bytes();
     let manager = recovery::first_manager(node.identity.node_id, chain, availability);
-    recovery::restored(&migration::migrated(state)?, manager, drill, clock::now())
+    let restored = recovery::restored(&migration::migrated(state)?, manager, drill, clock::now())?;
+
+    // The tokens of the backup may have been revoked since.
+    let mut draft = Draft::new(&restored, clock::now());
+    join_tokens::revoke_all(&mut draft, &mut SystemEntropy)?;
+    let (_, _, state) = draft.finish();
+    Ok(state)
 }
 
 /// Writes a raft log that contains `state` and has `node` at `addr` as its only member.

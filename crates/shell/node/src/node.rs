@@ -72,8 +72,8 @@ pub struct Ready {
     pub unreached_managers: Vec<String>,
     /// A public address of this machine, if it has just created a cluster without encryption.
     pub exposed_addr: Option<std::net::IpAddr>,
-    /// The worker and manager join tokens, if this node has just created the cluster.
-    pub join_tokens: Option<(String, String)>,
+    /// The join token for workers, if this node has just created the cluster.
+    pub worker_token: Option<String>,
     /// The unlock key, if this node has just created a cluster with autolock.
     pub unlock_key: Option<seal::Key>,
     /// The summary of the restore, if this node has just restored a backup.
@@ -644,21 +644,20 @@ impl Node {
             other_addrs: data_path::alternatives(&self.addresses),
             unreached_managers,
             exposed_addr: if has_open_networks { data_path::public_address() } else { None },
-            join_tokens: self.join_tokens(),
+            worker_token: self.worker_token(),
             unlock_key: if self.is_new_cluster { self.key_store.unlock_key() } else { None },
             restored: self.restored.clone(),
         })
     }
 
-    fn join_tokens(&self) -> Option<(String, String)> {
+    fn worker_token(&self) -> Option<String> {
         if !self.is_new_cluster {
             return None;
         }
 
         let store = self.store_watch.borrow().clone()?;
         let state = store.state();
-        let tokens = &state.cluster()?.root_ca.join_tokens;
-        Some((tokens.worker.clone(), tokens.manager.clone()))
+        Some(state.cluster()?.root_ca.join_tokens.worker.clone())
     }
 
     /// Returns the current status.

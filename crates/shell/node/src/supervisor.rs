@@ -13,6 +13,7 @@
 
 mod address_change;
 mod expiry;
+mod removal;
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -224,6 +225,15 @@ impl Supervisor {
                         self.save();
                     }
                     self.save_detours();
+
+                    let other_root = self.manager_with_other_root(&state.borrow());
+                    if let Some(addr) = other_root {
+                        let own = self.credentials.current();
+                        if Box::pin(removal::is_confirmed_by(&addr, own.node())).await {
+                            break Err(self.stop_tasks_after_removal(&agent, &stop).await);
+                        }
+                    }
+
                     self.check_clock().await;
                     let has_moved = self.update_address().await;
                     if !has_moved {

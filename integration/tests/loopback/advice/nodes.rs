@@ -109,6 +109,12 @@ fn a_worker_gets_the_right_token_and_starts_over() -> Result<()> {
         assert_eq!(printed.trim(), cluster.token(0, Role::Worker)?);
     }
 
+    let alerts = ctl(cluster, "alert ls")?.ok()?;
+    assert!(alerts.contains("tried to join with a token that has expired"), "{alerts}");
+    ctl(cluster, "cluster update --worker-token-lifetime 59m")?.refused(1)?;
+    advice("first run `swarmctl cluster update --worker-token-lifetime 8760h`").run(cluster, 0)?;
+    advice("get the current token with `swarmctl join-token worker`").run(cluster, 0)?;
+
     let dir = state_dir(cluster, node);
     let key = cluster.node(node).state_dir.join("certificates/swarm-node.key");
     for (line, leave) in [

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster_state::{Draft, State};
 use pki::expired_renewal::{self, Proof};
 use pki::rotation::{Signer, has_same_signer};
-use pki::{JoinTokens, NodeChain, RootBundle};
+use pki::{NodeChain, RootBundle};
 use types::node::{Availability, Certificate, IssuanceState, Membership};
 use types::{Annotations, Cluster, Node, NodeId, NodeRole, NodeSpec, Timestamp, defaults};
 
@@ -16,21 +16,6 @@ use crate::crud;
 use crate::error::ControlError;
 
 type Result<T> = std::result::Result<T, ControlError>;
-
-/// The role that a join token gives to a new node.
-pub fn first_role(cluster: &Cluster, token: &str) -> Result<NodeRole> {
-    let known = &cluster.root_ca.join_tokens;
-    let parse = |token: &str| {
-        token.parse().map_err(|_| {
-            let text = "the join tokens of the cluster cannot be read; rotate them";
-            ControlError::Precondition(text.into())
-        })
-    };
-    let tokens = JoinTokens { worker: parse(&known.worker)?, manager: parse(&known.manager)? };
-
-    pki::token_role(token, &tokens)
-        .map_err(|e| ControlError::Argument(format!("a valid join token is necessary: {e}")))
-}
 
 /// The role that the next certificate of a node names.
 pub fn next_role(state: &State, id: NodeId) -> Result<NodeRole> {

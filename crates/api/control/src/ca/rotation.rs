@@ -10,7 +10,7 @@ use types::cluster::{CaConfig, ExternalCa, JoinTokens, RootCa};
 use types::node::{IssuanceState, TlsInfo};
 use types::{Cluster, Entropy, Node, NodeId, SecretBytes, Timestamp};
 
-use crate::cluster::fresh_token;
+use crate::ca::join_tokens::{begin_lifetimes, fresh_token};
 use crate::crud;
 use crate::error::ControlError;
 
@@ -175,6 +175,8 @@ pub fn advance(draft: &mut Draft, entropy: &mut dyn Entropy) -> Result<Option<Ph
         manager: fresh_token(root, entropy),
     });
     if phase == Phase::Reissue {
+        begin_lifetimes(&mut cluster, draft.state().time());
+
         let root = &cluster.root_ca.ca_cert;
         let of_root = |authority: &ExternalCa| is_same(&authority.ca_cert, root);
         cluster.spec.ca.external_cas.retain(of_root);

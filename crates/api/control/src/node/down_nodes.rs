@@ -55,6 +55,8 @@ pub fn is_expired(state: &State, node: &Node, now: Timestamp) -> bool {
         && !node.status.message.starts_with(types::message::NEEDS_UPGRADE)
         && node.role == NodeRole::Worker
         && node.spec.desired_role == NodeRole::Worker
+        // Its removal rotates the root CA, of which an admin has to know.
+        && !super::keeps_cluster_keys(node)
         // A drained or paused node is under maintenance.
         && node.effective_availability() == Availability::Active
         && holds_nothing(state, node.id)

@@ -230,6 +230,8 @@ impl TryFrom<api::Cluster> for Cluster {
             meta: message("meta", cluster.meta)?,
             spec: message("spec", cluster.spec)?,
             root_ca: message("root_ca", cluster.root_ca)?,
+            token_ages: types::token_expiry::TokenAges::default(),
+            refused_joins: Vec::new(),
             network_bootstrap_keys: list("network_bootstrap_keys", cluster.network_bootstrap_keys)?,
             encryption_key_lamport_clock: cluster.encryption_key_lamport_clock,
             blacklisted_certificates: blacklist(cluster.blacklisted_certificates),

@@ -21,6 +21,7 @@ mod object;
 mod reboot;
 mod release;
 mod task;
+mod token_expiry;
 mod variables;
 pub(crate) mod volumes;
 

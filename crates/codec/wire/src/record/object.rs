@@ -9,7 +9,7 @@ use super::field::{RecordError, Result, id, id_bytes, known};
 use super::guards::{guards, read_guards};
 use super::task::{Shared, read_task, task};
 use super::volumes::{claim, operation};
-use super::{access, image, ingress, reboot};
+use super::{access, image, ingress, reboot, token_expiry};
 use crate::swarm::v1::{self, ObjectKind, object_record};
 use crate::{api, reason};
 
@@ -159,6 +159,9 @@ fn cluster(cluster: &Cluster) -> v1::ClusterRecord {
         remove_down_nodes_after_secs: cluster.remove_down_nodes_after.map_or(0, |d| d.as_secs()),
         traffic_encryption: v1::TrafficEncryption::from(cluster.traffic_encryption).into(),
         traffic_key_generation: cluster.traffic_key_generation,
+        worker_token: token_expiry::age(&cluster.token_ages.worker),
+        manager_token: token_expiry::age(&cluster.token_ages.manager),
+        refused_joins: cluster.refused_joins.iter().map(token_expiry::refusal).collect(),
     }
 }
 
@@ -185,7 +188,13 @@ fn read_cluster(record: v1::ClusterRecord) -> Result<Cluster> {
     let encryption = v1::TrafficEncryption::try_from(record.traffic_encryption);
     let encryption = encryption.map_err(|_| RecordError::Unknown("traffic_encryption"))?;
     let keeper = |id: &String| id.parse().map_err(|_| RecordError::Unknown("log_keepers"));
+    let refused_joins = record.refused_joins.iter().map(token_expiry::read_refusal);
     Ok(Cluster {
+        refused_joins: refused_joins.collect::<Result<_>>()?,
+        token_ages: types::token_expiry::TokenAges {
+            worker: token_expiry::read_age(record.worker_token),
+            manager: token_expiry::read_age(record.manager_token),
+        },
         mutes: record.mutes.iter().map(access::read_mute).collect(),
         clock_leads: record.clock_leads.iter().map(read_clock_lead).collect(),
         kept_logs: types::kept_logs::KeptLogs {

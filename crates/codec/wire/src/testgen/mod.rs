@@ -178,6 +178,8 @@ impl Gen {
             meta: self.meta(),
             spec: self.cluster_spec(),
             root_ca: self.root_ca(),
+            token_ages: types::token_expiry::TokenAges::default(),
+            refused_joins: Vec::new(),
             network_bootstrap_keys: self.list(Self::encryption_key),
             encryption_key_lamport_clock: self.number(),
             blacklisted_certificates: self

@@ -48,6 +48,7 @@ fn object(g: &mut Gen) -> Object {
             };
             cluster.traffic_encryption = g.pick(&[Off, Preparing, On]);
             cluster.traffic_key_generation = g.number();
+            add_token_expiry(&mut cluster);
             cluster.into()
         }
         1 => {
@@ -366,4 +367,17 @@ fn columns_that_do_not_fit_together_are_refused() {
     assert!(matches!(slotless, Err(LogError::Action { index: 0, .. })), "{slotless:?}");
     let state = read(Wire::Desire(v1::Desire { state: 1, task_ids: Bytes::new() }));
     assert!(matches!(state, Err(LogError::Action { index: 0, .. })), "{state:?}");
+}
+
+fn add_token_expiry(cluster: &mut types::Cluster) {
+    cluster.token_ages.manager.since = types::Timestamp(5);
+    cluster.token_ages.worker = types::token_expiry::TokenAge {
+        since: types::Timestamp(4),
+        previous: types::SecretBytes::new("previous".as_bytes()),
+        previous_since: types::Timestamp(3),
+    };
+
+    let from = std::net::IpAddr::from([198, 18, 0, 7]);
+    cluster.refused_joins =
+        vec![types::token_expiry::RefusedJoin { from, at: types::Timestamp(6) }];
 }

@@ -440,6 +440,13 @@ pub static SETTINGS: &[Setting] = &[
         role: CLUSTER_ADMIN,
         codec: Codec::Verbatim,
     },
+    // Parsed by `token_expiry::parse_lifetime`.
+    Setting {
+        key: crate::token_expiry::WORKER_LIFETIME_LABEL,
+        carrier: Carrier::ClusterLabel,
+        role: CLUSTER_ADMIN,
+        codec: Codec::Verbatim,
+    },
     // Parsed by `user_port::UserPort`.
     Setting {
         key: crate::user_port::LABEL,

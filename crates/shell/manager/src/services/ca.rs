@@ -115,11 +115,12 @@ impl rpc::api::node_ca_server::NodeCa for CaApi {
         request: Request<api::IssueNodeCertificateRequest>,
     ) -> Result<Response<api::IssueNodeCertificateResponse>, Status> {
         let subject = Caller::of(&request)?.subject;
+        let from = Caller::of(&request)?.remote_addr.map(|addr| addr.ip());
         let is_swarmd = request.metadata().contains_key(OWN_AGENT_LABEL);
         let is_witness = request.metadata().contains_key(witness::METADATA_KEY);
         let request = request.into_inner();
         let availability = read_availability(request.availability());
-        let newcomer = Newcomer { availability, is_swarmd, is_witness };
+        let newcomer = Newcomer { availability, is_swarmd, is_witness, from };
         let authority = &self.authority;
         let csr = request.csr;
 
@@ -141,6 +142,12 @@ impl rpc::api::node_ca_server::NodeCa for CaApi {
         let id = request.into_inner().node_id;
         let (mut state, mut cursor) = self.store.subscribe();
         loop {
+            // After a root rotation, a removed node can ask only without its certificate.
+            if id.parse().is_ok_and(|id| control::node::is_removed(&state, id)) {
+                let status = Status::permission_denied("node was removed from the cluster");
+                return Err(rpc::Refusal::Removed.mark(status));
+            }
+
             let node = crud::find(state.nodes(), &id).or_status()?;
             let is_pending = matches!(
                 node.certificate.state,

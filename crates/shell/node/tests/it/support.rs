@@ -203,7 +203,12 @@ impl Cluster {
     pub(crate) async fn init() -> Self {
         let mut first = Machine::new("m1");
         let ready = first.start(Start::Init).await;
-        let (worker_token, manager_token) = ready.join_tokens.clone().expect("join tokens");
+        let worker_token = ready.worker_token.clone().expect("a join token");
+
+        let mut control = first.control().await;
+        let listed = control.list_clusters(api::ListClustersRequest::default()).await.unwrap();
+        let root = listed.into_inner().clusters.remove(0).root_ca.expect("the root");
+        let manager_token = root.join_tokens.expect("join tokens").manager;
         Self { first, ready, worker_token, manager_token }
     }
 

@@ -64,8 +64,8 @@ pub(crate) fn cluster(rng: &mut Rng, id: ClusterId, params: &Params) -> Cluster 
         )
     };
     let tokens = &mut cluster.root_ca.join_tokens;
-    tokens.worker = settings::fresh_token(&[], rng);
-    tokens.manager = settings::fresh_token(&[], rng);
+    tokens.worker = control::ca::join_tokens::fresh_token(&[], rng);
+    tokens.manager = control::ca::join_tokens::fresh_token(&[], rng);
     cluster
 }
 

@@ -88,7 +88,7 @@ impl World {
         let node = NodeId::random(&mut self.rng);
         let cluster_state = self.hosts[at].process.as_ref()?.state.clone();
         let cluster = cluster_state.cluster()?;
-        let known = certificate::first_role(cluster, token).ok();
+        let known = control::ca::join_tokens::role_of(cluster, token).ok();
         let believed = (self.bug == Some(Bug::AnyToken)).then_some(NodeRole::Worker);
         let Some(role) = known.or(believed) else {
             self.mark("a join token refused");

@@ -100,7 +100,16 @@ impl Control for ControlApi {
         loop {
             let remove = |draft: &mut Draft| {
                 let now = draft.state().time();
-                node::remove(draft, &request.node_id, request.force, &members, now)
+                let keeps_keys =
+                    node::keeps_cluster_keys(crud::find(draft.state().nodes(), &request.node_id)?);
+                let is_removed =
+                    node::remove(draft, &request.node_id, request.force, &members, now)?;
+
+                if is_removed && keeps_keys {
+                    let wall = raft_store::clock::now();
+                    authority::replace_cluster_keys(draft, wall, &mut SystemEntropy)?;
+                }
+                Ok::<_, ControlError>(is_removed)
             };
             let is_removed = self.edit(remove).await?.into_inner();
             if is_removed {
