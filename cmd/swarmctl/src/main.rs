@@ -42,7 +42,9 @@ use std::process::ExitCode;
 
 use docker_cli::{flags, parse, show, spec};
 use manager_client::out::confirm;
-use manager_client::{client, error, input, leave, list, out, registry, resolve, ssh, wait};
+use manager_client::{
+    client, consent, error, input, leave, list, out, registry, resolve, ssh, wait,
+};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {

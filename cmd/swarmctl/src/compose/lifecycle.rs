@@ -44,7 +44,7 @@ pub(super) async fn update(
             spec: Some(spec),
             ..<_>::default()
         };
-        service::update_with_consequences(client, &attempt, request).await
+        service::update_with_consequences(client, &attempt, request, false).await
     };
     retry_on_conflict(send).await
 }

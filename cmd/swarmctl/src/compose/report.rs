@@ -64,22 +64,23 @@ pub(crate) fn unset(project: &Project, remark: &str) {
     }
 }
 
-/// Names each running value that the deploy would empty because a variable is not set.
+/// Returns a sentence for each running value that the deploy would empty because a variable is not set.
 ///
 /// # Errors
 /// If the services cannot be listed.
-pub(crate) async fn emptied(client: &Client, project: &Project, stack: &Stack) -> Result<()> {
+pub(crate) async fn emptied(
+    client: &Client,
+    project: &Project,
+    stack: &Stack,
+) -> Result<Vec<String>> {
     let services = match deploy::services(client, Some(&project.name)).await {
         // The plan reports this, or checks the files alone.
-        Err(error) if error.is(Refusal::NoManager) || error.is_transient() => return Ok(()),
+        Err(error) if error.is(Refusal::NoManager) => return Ok(Vec::new()),
         result => result?,
     };
 
     let running: Vec<_> = services.iter().flat_map(|service| &service.spec).collect();
-    for emptied in project.emptied(stack, &running) {
-        out::note(&format!("warning: {}", out::escape::line(&emptied.to_string())));
-    }
-    Ok(())
+    Ok(project.emptied(stack, &running).iter().map(ToString::to_string).collect())
 }
 
 /// Makes room for the ingress, if it serves Traefik's labels in this cluster.

@@ -13,10 +13,13 @@ use wire::swarm::v1::{
 
 use super::ProjectArgs;
 use crate::client::{Client, call};
+use crate::consent;
 use crate::error::{CliError, Result};
 use crate::member_sets::{MemberArgs, Scope};
 use crate::out::{self, human};
 use crate::wait::WaitArgs;
+
+const ATTEMPT: &str = "roll back";
 
 /// Flags of `compose rollback`.
 #[derive(Debug, Args)]
@@ -32,6 +35,9 @@ pub(super) struct RollbackArgs {
     /// Do not ask before the data is replaced
     #[arg(short, long, requires = "with_data")]
     yes: bool,
+    /// Continue even if that leaves data behind, or removes backups, a value or a login
+    #[arg(long)]
+    accept: bool,
     /// Stop waiting after these seconds, or a duration such as 5m, with exit code 3
     #[arg(long, value_name = "SECONDS", value_parser = super::up::seconds)]
     wait_timeout: Option<Duration>,
@@ -61,34 +67,31 @@ pub(super) async fn run(
     args: &RollbackArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let mut report = Report::begin(args.quiet || dry_run);
-    let must_ask = args.with_data && !args.yes && !dry_run;
-    let request = RollbackReleaseRequest {
+    let must_confirm_data = args.with_data && !args.yes;
+    let may_ask = !dry_run && (must_confirm_data || (!args.accept && consent::can_ask()));
+    let mut request = RollbackReleaseRequest {
         stack: project.name(&Host::current())?,
         number: args.release.unwrap_or_default(),
-        dry_run: dry_run || must_ask,
+        dry_run,
         local_user: release::local_user(),
         with_data: args.with_data,
         previewed: 0,
         snapshots: args.snapshot.iter().map(|id| id.trim().to_ascii_lowercase()).collect(),
+        accepts_harms: args.accept,
     };
-    let mut answer = send(client, request.clone()).await?;
-    print_warnings(&answer);
-
-    if must_ask && let Some(preview) = &answer.release {
-        // Dropped any later, this report would disconnect the next one from the output.
-        drop(report);
-        confirm(preview)?;
-
-        report = Report::begin(args.quiet);
-        let confirmed = RollbackReleaseRequest {
-            number: preview.rollback_to,
-            previewed: preview.number,
-            dry_run: false,
-            ..request
-        };
-        answer = send(client, confirmed).await?;
+    let mut shown = Vec::new();
+    if may_ask {
+        shown = ask(client, args, &mut request).await?;
     }
+
+    let report = Report::begin(args.quiet || dry_run);
+    let answer = send(client, request).await?;
+    let refuses = dry_run && !args.accept && !answer.harms.is_empty();
+    if refuses {
+        shown.extend_from_slice(&answer.harms);
+    }
+    print_warnings(&answer, &shown);
+
     let Some(release) = answer.release else {
         return Ok(());
     };
@@ -98,7 +101,8 @@ pub(super) async fn run(
     let lines = lines(&release, dry_run);
     if dry_run {
         out::note(&format!("would return to release {target}"));
-        return lines.iter().try_for_each(|line| out::print(&line.text));
+        lines.iter().try_for_each(|line| out::print(&line.text))?;
+        return if refuses { Err(consent::refusal(ATTEMPT, &answer.harms)) } else { Ok(()) };
     }
 
     out::note(&format!("returning to release {target}, as release {number}"));
@@ -117,10 +121,38 @@ pub(super) async fn run(
     given.end(client, wait.detach, result).await
 }
 
+/// Previews the rollback, asks what needs asking, and ties the request to that preview. Returns the
+/// sentences that the user has seen.
+async fn ask(
+    client: &Client,
+    args: &RollbackArgs,
+    request: &mut RollbackReleaseRequest,
+) -> Result<Vec<String>> {
+    let preview = RollbackReleaseRequest { dry_run: true, ..request.clone() };
+    let answer = send(client, preview).await?;
+    let unaccepted: &[String] = if args.accept { &[] } else { &answer.harms };
+    let Some(release) = &answer.release else {
+        // There is nothing to do, and nothing that the user has agreed to.
+        request.dry_run = true;
+        return Ok(Vec::new());
+    };
+
+    print_warnings(&answer, unaccepted);
+    consent::ask(ATTEMPT, unaccepted).await?;
+    if args.with_data && !args.yes {
+        confirm(release)?;
+    }
+
+    request.number = release.rollback_to;
+    request.previewed = release.number;
+    request.accepts_harms |= !unaccepted.is_empty();
+    Ok([warnings(&answer), unaccepted.to_vec()].concat())
+}
+
 /// Sends the request only once, because a second rollback could undo the first.
 async fn send(client: &Client, request: RollbackReleaseRequest) -> Result<RollbackReleaseResponse> {
     let is_change = !request.dry_run;
-    match call("roll back", client.releases().rollback(request)).await {
+    match call(ATTEMPT, client.releases().rollback(request)).await {
         Err(error) if is_change && error.is_in_doubt() => Err(CliError::NotConverged(format!(
             "{error}\nhint: `swarmctl compose history` shows whether the rollback has begun"
         ))),
@@ -128,10 +160,17 @@ async fn send(client: &Client, request: RollbackReleaseRequest) -> Result<Rollba
     }
 }
 
-fn print_warnings(answer: &RollbackReleaseResponse) {
+fn print_warnings(answer: &RollbackReleaseResponse, except: &[String]) {
+    for warning in warnings(answer).iter().filter(|warning| !except.contains(warning)) {
+        out::note(&format!("warning: {warning}"));
+    }
+}
+
+fn warnings(answer: &RollbackReleaseResponse) -> Vec<String> {
+    let mut warnings = Vec::new();
     for restored in answer.release.iter().flat_map(|release| &release.restored_volumes) {
-        out::note(&format!(
-            "warning: volume {} on node {} loses all writes since {} ({})",
+        warnings.push(format!(
+            "volume {} on node {} loses all writes since {} ({})",
             restored.volume,
             restored.hostname,
             crate::listing::time(restored.captured_at_ns),
@@ -140,9 +179,8 @@ fn print_warnings(answer: &RollbackReleaseResponse) {
     }
 
     let notes = answer.release.iter().flat_map(|release| &release.notes);
-    for warning in answer.warnings.iter().chain(notes) {
-        out::note(&format!("warning: {warning}"));
-    }
+    warnings.extend(answer.warnings.iter().chain(notes).cloned());
+    warnings
 }
 
 fn confirm(preview: &Release) -> Result<()> {

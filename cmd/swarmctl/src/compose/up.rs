@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use compose::{Dialect, Host, Project, Pull, Stack};
 use deploy::release::Lease;
-use deploy::{Options, Plan, Report, TakeOver};
+use deploy::{OnHarm, Options, Plan, Report, TakeOver};
 use rpc::Refusal;
 
 pub(super) use self::unattended::Unattended;
@@ -42,6 +42,9 @@ pub(super) struct UpArgs {
     /// Leave a release that fails as it is, instead of rolling it back
     #[arg(long)]
     no_rollback: bool,
+    /// Continue even if that leaves data behind, or removes backups, a value or a login
+    #[arg(long)]
+    accept: bool,
     #[command(flatten)]
     members: MemberArgs,
     #[command(flatten)]
@@ -183,6 +186,7 @@ impl UpArgs {
             force: self.force_recreate,
             rolls_back: !self.no_rollback,
             replaces_networks: self.unattended.is_some(),
+            on_harm: OnHarm::from_flag(self.accept || self.unattended.is_some()),
         }
     }
 }
@@ -216,7 +220,7 @@ pub(super) async fn run(
     let lease = Lease::new(client, &name, args.wait().timeout);
     let change = Box::pin(async {
         let names = project.service_names();
-        let mut stack = complete(Some(client), project, &host).await?;
+        let (mut stack, emptied) = complete(Some(client), project, &host, args).await?;
         if let Some(unattended) = &args.unattended {
             unattended.read_builds(client, &mut stack, &host).await?;
         }
@@ -231,7 +235,7 @@ pub(super) async fn run(
         let began = out::human::now();
 
         let mut images = Images::new(client);
-        let deploy = Deploy { client, args, lease: &lease, report, take_over };
+        let deploy = Deploy { client, args, lease: &lease, report, take_over, emptied };
         let result = Box::pin(deploy.run(stack, &mut images)).await;
         images.finish(result).await.map(|()| (attached, began))
     });
@@ -265,11 +269,13 @@ struct Deploy<'a> {
     lease: &'a Lease<'a>,
     report: Report,
     take_over: Option<TakeOver<'a>>,
+    /// The running values that the deploy empties, as sentences.
+    emptied: Vec<String>,
 }
 
 impl Deploy<'_> {
     async fn run(self, stack: Stack, images: &mut Images<'_>) -> Result<()> {
-        let Self { client, args, lease, report, take_over } = self;
+        let Self { client, args, lease, report, take_over, emptied } = self;
         if let Some(unattended) = &args.unattended {
             unattended.check_images(client, &stack, args.with_registry_auth).await?;
         }
@@ -295,6 +301,12 @@ impl Deploy<'_> {
         }
         warn_of_orphans(&plan, args);
 
+        plan.add_harms(emptied);
+        if take_over.is_none() {
+            plan.search_backups(client).await;
+        }
+        plan.confirm().await?;
+
         let wait = args.wait();
         let subject = plan.subject(client).await;
         let change = apply(client, plan, take_over, &wait);
@@ -314,7 +326,7 @@ async fn preview(
     dry_run: bool,
 ) -> Result<()> {
     let names = project.service_names();
-    let mut stack = complete(client.as_ref().ok(), project, host).await?;
+    let (mut stack, emptied) = complete(client.as_ref().ok(), project, host, args).await?;
     let client = match client {
         Err(error) if args.take_over || args.images_from.is_some() || !dry_run => {
             return Err(error);
@@ -348,7 +360,16 @@ async fn preview(
 
     let mut lines = take_over.as_ref().map_or(Vec::new(), TakeOver::diff);
     lines.extend(plan.diff(connected).await?);
-    lines.iter().try_for_each(|line| out::print(&out::escape::line(line)))
+    lines.iter().try_for_each(|line| out::print(&out::escape::line(line)))?;
+
+    plan.add_harms(emptied);
+    if let Some(client) = connected
+        && take_over.is_none()
+    {
+        plan.preview_release(client).await?;
+        plan.search_backups(client).await;
+    }
+    plan.confirm().await
 }
 
 async fn apply(
@@ -390,8 +411,14 @@ fn load(host: &Host, project: &ProjectArgs, args: &UpArgs) -> Result<Project> {
     Ok(project)
 }
 
-/// Adds what depends on the cluster to a project, and returns its specs.
-async fn complete(client: Option<&Client>, mut project: Project, host: &Host) -> Result<Stack> {
+/// Adds what depends on the cluster to a project, and returns its specs with the running values
+/// that they empty.
+async fn complete(
+    client: Option<&Client>,
+    mut project: Project,
+    host: &Host,
+    args: &UpArgs,
+) -> Result<(Stack, Vec<String>)> {
     if let Some(client) = client {
         match set_deployed(client, &mut project).await {
             // The plan reports this, or checks the files alone.
@@ -402,10 +429,16 @@ async fn complete(client: Option<&Client>, mut project: Project, host: &Host) ->
     }
 
     let stack = report::stack(&project, host)?;
-    if let Some(client) = client {
-        report::emptied(client, &project, &stack).await?;
+    let mut emptied = match client {
+        Some(client) => report::emptied(client, &project, &stack).await?,
+        None => Vec::new(),
+    };
+
+    // A person has accepted that already.
+    if args.unattended.as_ref().is_some_and(|job| job.accepts_unset) {
+        report::warnings(&std::mem::take(&mut emptied));
     }
-    Ok(stack)
+    Ok((stack, emptied))
 }
 
 pub(super) async fn set_deployed(client: &Client, project: &mut Project) -> Result<()> {

@@ -10,7 +10,7 @@ use crate::compose::snapshots;
 use crate::error::Result;
 use crate::resolve::{Named, service};
 use crate::wait::{self, Target, WaitArgs};
-use crate::{hints, out};
+use crate::{consent, hints, out};
 
 /// A change of a service, ready to be sent.
 pub(crate) struct Update {
@@ -52,20 +52,23 @@ impl Update {
     }
 }
 
-/// Sends a service update, and returns the updated service.
+/// Sends a service update, and returns the updated service. `accepts` is the flag `--accept`.
 ///
 /// # Errors
 /// Fails if the cluster rejects the update.
-pub(crate) async fn send(client: &Client, update: Update) -> Result<api::Service> {
+pub(crate) async fn send(client: &Client, update: Update, accepts: bool) -> Result<api::Service> {
     let verb = match update.request.rollback() {
         Rollback::None => "update",
         Rollback::Previous => "roll back",
     };
     let attempt = format!("{verb} service {}", update.name);
-    let updated =
-        manager_client::service::update_with_consequences(client, &attempt, update.request)
-            .await
-            .map_err(hints::with_flags)?;
+
+    // The request names a version, so a second one makes the change that the user was asked about.
+    let send = async |accepts: bool| {
+        let request = update.request.clone();
+        manager_client::service::update_with_consequences(client, &attempt, request, accepts).await
+    };
+    let updated = consent::send_or_ask(accepts, send).await.map_err(hints::with_flags)?;
 
     for consequence in &updated.consequences {
         out::note(&format!("warning: {consequence}"));

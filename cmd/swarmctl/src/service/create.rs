@@ -22,7 +22,7 @@ use crate::spec::container::credential_config;
 use crate::spec::edit;
 use crate::spec::mode;
 use crate::wait::{Target, WaitArgs};
-use crate::{hints, input, out, registry};
+use crate::{consent, hints, input, out, registry};
 
 /// Flags of `service create`.
 #[derive(Debug, Args)]
@@ -37,6 +37,9 @@ pub(crate) struct CreateArgs {
     /// Read environment variables from a file, one per line
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
+    /// Continue even if an earlier image starts on newer data, or two projects share a volume
+    #[arg(long)]
+    pub accept: bool,
     #[command(flatten)]
     pub spec: SpecArgs,
     #[command(flatten)]
@@ -75,11 +78,14 @@ pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
     if args.plan.dry_run {
         let request = PlanServiceRequest { spec: Some(spec), ..PlanServiceRequest::default() };
         let attempt = format!("plan service {name}");
-        return plan::show(client, &attempt, request, args.plan.format.as_deref()).await;
+        return plan::show(client, &attempt, request, args.plan.format.as_deref(), args.accept)
+            .await;
     }
 
     crate::ingress::warn_if_disabled(client, &spec).await;
-    let created = manager_client::service::create(client, spec).await;
+    let create =
+        async |accepts: bool| manager_client::service::create(client, spec.clone(), accepts).await;
+    let created = consent::send_or_ask(args.accept, create).await;
     let service = created.map_err(hints::with_flags)?;
     out::print(&service.id)?;
     super::change::follow(client, vec![Target::of(&service)], &args.wait).await

@@ -11,7 +11,7 @@ use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::out::object::printed;
 use crate::out::table::align;
-use crate::{out, show};
+use crate::{consent, out, show};
 
 /// The maximum number of changed fields to print.
 const FIELDS_MAX: usize = 200;
@@ -44,15 +44,22 @@ impl PlanArgs {
     }
 }
 
-/// Requests a dry run from the leader, and prints the result.
+/// Requests a dry run from the leader, and prints the result. Like the change itself, it fails
+/// for harm unless the user `accepts` that.
 pub(super) async fn show(
     client: &Client,
     attempt: &str,
     request: PlanServiceRequest,
     format: Option<&str>,
+    accepts: bool,
 ) -> Result<()> {
     let plan = call(attempt, client.cluster().plan_service(request)).await?;
-    out::print_formatted(&plan, format, text, value)
+    out::print_formatted(&plan, format, text, value)?;
+
+    if accepts || plan.harms.is_empty() {
+        return Ok(());
+    }
+    Err(consent::refusal(&format!("change service {}", plan.service_name), &plan.harms))
 }
 
 /// Fails if the service's version differs from `--check-version`.

@@ -12,6 +12,9 @@ use crate::{out, resolve};
 /// Flags of `service rollback`.
 #[derive(Debug, Args)]
 pub(crate) struct RollbackArgs {
+    /// Continue even if that leaves data behind, or removes backups, a value or a login
+    #[arg(long)]
+    accept: bool,
     #[command(flatten)]
     wait: WaitArgs,
     #[command(flatten)]
@@ -23,7 +26,7 @@ pub(crate) struct RollbackArgs {
 /// Rolls a service back, prints its name and waits for it to converge.
 pub(crate) async fn run(client: &Client, args: &RollbackArgs) -> Result<()> {
     let service = resolve::service(client, &args.service).await?;
-    let updated = send(client, Update::rollback(&service)).await?;
+    let updated = send(client, Update::rollback(&service), args.accept).await?;
     let target = Target::of(&updated);
     out::print(&target.name)?;
     let given = args.members.give_after_change(client, Scope::Service, &target.id).await?;

@@ -68,5 +68,5 @@ async fn scale_one(client: &Client, name: &str, replicas: u64) -> Result<Target>
             "cannot scale service {name}: it is {mode}, with one task on every node that fits"
         ))
     })?;
-    Ok(Target::of(&send(client, Update::spec(&service, spec)).await?))
+    Ok(Target::of(&send(client, Update::spec(&service, spec), false).await?))
 }

@@ -23,7 +23,8 @@ use crate::{out, resolve};
 
 /// The arguments that can be combined with `--rollback`. A rollback restores the whole previous
 /// spec, so flags that edit the spec are rejected.
-const ALLOWED_WITH_ROLLBACK: [&str; 9] = [
+const ALLOWED_WITH_ROLLBACK: [&str; 10] = [
+    "accept",
     "rollback",
     "service",
     "detach",
@@ -58,6 +59,9 @@ pub(crate) struct UpdateArgs {
     /// Roll back to the previous spec
     #[arg(long)]
     rollback: bool,
+    /// Continue even if that leaves data behind, or removes backups, a value or a login
+    #[arg(long)]
+    accept: bool,
     #[command(flatten)]
     spec: SpecArgs,
     #[command(flatten)]
@@ -85,10 +89,11 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<()> {
     if args.plan.dry_run {
         let attempt = format!("plan service {}", args.service);
         let request = build().await?.plan();
-        return plan::show(client, &attempt, request, args.plan.format.as_deref()).await;
+        return plan::show(client, &attempt, request, args.plan.format.as_deref(), args.accept)
+            .await;
     }
 
-    let send = async || change::send(client, build().await?).await;
+    let send = async || change::send(client, build().await?, args.accept).await;
     // Never retry a rollback. If the conflicting change was a rollback too, a second rollback would
     // undo the first.
     let updated = if args.rollback { send().await? } else { retry_on_conflict(send).await? };

@@ -6,7 +6,7 @@ use clap::Args;
 use compose::{Dialect, Host, Project, Pull, Stack};
 use deploy::builds::Built;
 use deploy::release::with_lease;
-use deploy::{Plan, Report};
+use deploy::{OnHarm, Plan, Report};
 
 use crate::client::Client;
 use crate::compose::{images_from, report};
@@ -44,6 +44,9 @@ pub(crate) struct DeployArgs {
     /// Check the stack, show the commands that would create it, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Continue even if that leaves data behind, or removes backups, a value or a login
+    #[arg(long)]
+    accept: bool,
     #[command(flatten)]
     wait: WaitArgs,
     #[command(flatten)]
@@ -65,7 +68,12 @@ impl DeployArgs {
     /// # Errors
     /// Fails if a file is invalid, or the cluster would reject an object.
     pub(crate) async fn preview(&self, client: Result<Client>) -> Result<()> {
-        let mut stack = read(client.as_ref().ok(), self).await?;
+        let (project, mut stack) = read(client.as_ref().ok(), self).await?;
+        let emptied = match &client {
+            Ok(client) => report::emptied(client, &project, &stack).await?,
+            Err(_) => Vec::new(),
+        };
+
         let switches = [
             (self.with_registry_auth, "--with-registry-auth"),
             (self.pull() == Pull::Never, "--no-resolve-image"),
@@ -78,12 +86,19 @@ impl DeployArgs {
         }
 
         let options = deploy::Options { pull: Some(Pull::Never), ..self.options() };
-        let plan = Plan::preview(client.as_ref(), stack, options).await?;
+        let mut plan = Plan::preview(client.as_ref(), stack, options).await?;
         plan.check_renames()?;
         for name in plan.orphans().filter(|_| self.prune) {
             out::note(&format!("--prune would remove service {name}"));
         }
-        commands.iter().try_for_each(|line| out::print(line))
+        commands.iter().try_for_each(|line| out::print(line))?;
+
+        plan.add_harms(emptied);
+        if let Ok(client) = &client {
+            plan.preview_release(client).await?;
+            plan.search_backups(client).await;
+        }
+        plan.confirm().await
     }
 
     fn pull(&self) -> Pull {
@@ -103,6 +118,7 @@ impl DeployArgs {
             force: false,
             rolls_back: false,
             replaces_networks: false,
+            on_harm: OnHarm::from_flag(self.accept),
         }
     }
 }
@@ -113,7 +129,7 @@ impl DeployArgs {
 /// Fails if a file is invalid, an object is rejected, or a service does not converge.
 pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
     let report = Report::begin(args.wait.quiet);
-    let stack = read(Some(client), args).await?;
+    let (project, stack) = read(Some(client), args).await?;
     let mut taken = Built::default();
     let change = Box::pin(async {
         if let Some(source) = &args.images_from {
@@ -121,7 +137,12 @@ pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
             images_from::stage(client, &stack, source, &mut taken).await?;
         }
 
-        let plan = Plan::prepare_with(client, stack, args.options(), taken.clone()).await?;
+        let emptied = report::emptied(client, &project, &stack).await?;
+        let mut plan = Plan::prepare_with(client, stack, args.options(), taken.clone()).await?;
+        plan.add_harms(emptied);
+        plan.search_backups(client).await;
+        plan.confirm().await?;
+
         let subject = plan.subject(client).await;
         let change = plan.apply(client, &args.wait);
         let given = args.members.give(client, Scope::Stack, &args.stack).await?;
@@ -138,7 +159,7 @@ pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
 }
 
 /// Reads and validates the files before anything is created.
-async fn read(client: Option<&Client>, args: &DeployArgs) -> Result<Stack> {
+async fn read(client: Option<&Client>, args: &DeployArgs) -> Result<(Project, Stack)> {
     let host = Host::current();
     let options = compose::Options {
         dialect: Dialect::Stack,
@@ -155,10 +176,7 @@ async fn read(client: Option<&Client>, args: &DeployArgs) -> Result<Stack> {
     }
 
     let stack = report::stack(&project, &host)?;
-    if let Some(client) = client {
-        report::emptied(client, &project, &stack).await?;
-    }
-    Ok(stack)
+    Ok((project, stack))
 }
 
 /// Splits `a.yml,b.yml` into two paths, as Docker does, unless a file has exactly that name.

@@ -2,6 +2,7 @@
 
 pub mod check;
 mod checks;
+pub mod consent;
 mod given_spec;
 pub mod leases;
 mod memory_limits;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use admission::{Consent, Harms};
 use cluster_state::{Draft, State};
 use control::service::scaling::keep_replicas;
 use control_base::error::ControlError;
@@ -24,7 +25,8 @@ use super::{Result, data, find, image_of, is_same, last_good, project_settings};
 /// Starts a rollback. For a dry run, the caller drops the draft.
 ///
 /// # Errors
-/// If the release is not kept or did not succeed, or something that it needs is gone.
+/// If the release is not kept or did not succeed, something that it needs is gone, or the rollback
+/// does harm that is not accepted.
 pub fn roll_back(
     draft: &mut Draft,
     request: &pb::RollbackReleaseRequest,
@@ -39,7 +41,10 @@ pub fn roll_back(
         return Err(ControlError::Outdated(text));
     }
 
-    let nothing = |why: String| pb::RollbackReleaseResponse { release: None, warnings: vec![why] };
+    let nothing = |why: String| pb::RollbackReleaseResponse {
+        warnings: vec![why],
+        ..pb::RollbackReleaseResponse::default()
+    };
     let newest = find(&state, stack, release.number - 1)?;
     // A one-off command may have changed the data of the release that the stack still runs.
     let undoes_command = request.with_data
@@ -55,11 +60,7 @@ pub fn roll_back(
                 newest.number
             )));
         }
-        0 => {
-            let target = default_target(&state, newest)?;
-            refuse_downgrade(newest, target)?;
-            target
-        }
+        0 => default_target(&state, newest)?,
         number => find(&state, stack, number)?,
     };
     let number = target.number;
@@ -94,29 +95,35 @@ pub fn roll_back(
     }
 
     let waiting = release.members.iter().filter(|member| is_waiting(member));
-    warnings.extend(waiting.filter_map(|member| decryption_warning(&state, member)));
+    let decrypted: Vec<_> =
+        waiting.filter_map(|member| decryption_warning(&state, member)).collect();
+    warnings.extend_from_slice(&decrypted);
+
+    let Recorded { release, consequences, harms } = start::record(draft, release, target, entropy)?;
+    let harms = check_harms(request, harms, decrypted)?;
 
     // Clients print both the warnings and the notes.
-    let Recorded { release, consequences, .. } = start::record(draft, release, target, entropy)?;
     warnings.extend(consequences.into_iter().filter(|text| !release.notes.contains(text)));
     let paused = crate::git::gate::yield_to_person(draft, &request.stack, "rolled back")?;
     warnings.extend(paused.filter(|_| !request.dry_run));
-    Ok(pb::RollbackReleaseResponse { warnings, release: Some(release) })
+    Ok(pb::RollbackReleaseResponse { warnings, release: Some(release), harms })
 }
 
-/// Keeps a script that answers every failed deploy with a rollback from making the downgrade that
-/// the automatic rollback has avoided.
-fn refuse_downgrade(newest: &Release, target: &Release) -> Result<()> {
-    let is_kept = |member: &&Member| member.state == MemberState::KeptForData;
-    let Some(kept) = newest.members.iter().find(is_kept) else {
-        return Ok(());
-    };
+/// Returns the harms of a rollback, and refuses them unless it is a dry run or they are accepted.
+fn check_harms(
+    request: &pb::RollbackReleaseRequest,
+    mut harms: Harms,
+    decrypted: Vec<String>,
+) -> Result<Vec<String>> {
+    // The choice of snapshots has checked that the earlier images find their own data.
+    if request.with_data {
+        harms.forget_images();
+    }
 
-    Err(ControlError::Precondition(format!(
-        "the rollback of release {} has kept service {}, because an earlier image may damage the \
-         upgraded data\nhint: to return anyway, name release {}",
-        newest.number, kept.name, target.number
-    )))
+    let harms = [harms.sentences(), decrypted].concat();
+    let consent = Consent::given(request.accepts_harms || request.dry_run, &[]);
+    admission::harms::check(&harms, consent)?;
+    Ok(harms)
 }
 
 /// Returns the last good release before the one that the stack runs. Repeated rollbacks go further

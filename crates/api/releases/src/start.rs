@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use access::Principal;
-use admission::Review;
+use admission::{Harms, Review};
 use cluster_state::{Action, Draft, Key, Record, State};
 use control::image::builds;
 use control::service;
@@ -31,6 +31,9 @@ use super::{previous, project_settings};
 
 /// The maximum length of a stack's name, a user's name and a revision.
 const TEXT_CHARS_MAX: usize = 128;
+
+/// The maximum number of harms that a client adds to those which the leader finds.
+const CLIENT_HARMS_MAX: usize = 40;
 
 /// Who starts a release.
 #[derive(Debug, Clone)]
@@ -79,15 +82,17 @@ pub fn start(
     // A stack that has never worked has nothing to return to.
     release.policy.rolls_back &= last_good(draft.state(), stack).is_some();
 
-    let (mut started, losses) = match active(&state, stack).filter(|old| repeats(&release, old)) {
+    let (mut started, mut harms) = match active(&state, stack).filter(|old| repeats(&release, old))
+    {
         Some(active) => (summary::of(&state, active), Vec::new()),
         None => {
             let wanted = release.clone();
             let recorded = record(draft, release, &wanted, entropy)?;
-            (recorded.release, recorded.losses)
+            (recorded.release, recorded.harms.sentences())
         }
     };
-    gate::admit_deploy(draft, &state, request, caller, &mut started, &losses)?;
+    harms.extend(request.client_harms.iter().take(CLIENT_HARMS_MAX).cloned());
+    gate::admit_deploy(draft, &state, request, caller, &mut started, &harms)?;
     Ok(started)
 }
 
@@ -319,8 +324,8 @@ pub(super) struct Recorded {
     pub release: pb::Release,
     /// The answer of the admission check. The release's notes have it too.
     pub consequences: Vec<String>,
-    /// The part of that answer for which a Git source needs a person.
-    pub losses: Vec<String>,
+    /// The part of that answer that needs consent.
+    pub harms: Harms,
 }
 
 /// Checks and records a release, and deletes those that are no longer kept. `wanted` has the specs
@@ -339,6 +344,7 @@ pub(super) fn record(
     super::handover::check(draft.state(), &release)?;
 
     let mut answer = review.finish(&trial);
+    let harms = review.harms(&trial, &answer);
     if release.origin != Origin::Deploy {
         // A rollback has its own warning about images, which knows whether the data returns too.
         answer.retain(|consequence| !consequence.effect.is_about_image());
@@ -359,9 +365,5 @@ pub(super) fn record(
             crud::remove(draft, Key::Release(old.id))?;
         }
     }
-    Ok(Recorded {
-        release: summary::of(draft.state(), &release),
-        consequences: sentences,
-        losses: gate::losses(&answer),
-    })
+    Ok(Recorded { release: summary::of(draft.state(), &release), consequences: sentences, harms })
 }

@@ -5,6 +5,7 @@ mod deployers;
 mod failures;
 mod first_starts;
 mod git_sources;
+mod harms;
 mod history;
 mod kept_data;
 mod peers;
@@ -170,6 +171,7 @@ impl Shop {
             stack: "shop".to_owned(),
             after: self.history().first().map_or(0, |newest| newest.number),
             services: specs.iter().map(to_release).collect(),
+            accepts_harms: true,
             policy: Some(pb::ReleasePolicy {
                 rolls_back: true,
                 waits_for_health: true,
@@ -201,10 +203,27 @@ impl Shop {
     }
 
     fn roll_back(&mut self, who: &Principal, number: u64) -> Result<pb::RollbackReleaseResponse> {
-        let request =
-            pb::RollbackReleaseRequest { stack: "shop".to_owned(), number, ..<_>::default() };
+        let request = pb::RollbackReleaseRequest {
+            stack: "shop".to_owned(),
+            number,
+            accepts_harms: true,
+            ..<_>::default()
+        };
         let caller = Caller { name: "bob".to_owned(), principal: who.clone() };
         self.edit(who, |draft, entropy| roll_back(draft, &request, &caller, entropy))
+    }
+
+    /// Rolls back without consent to any harm.
+    fn try_roll_back(&mut self, dry_run: bool) -> Result<pb::RollbackReleaseResponse> {
+        let stack = "shop".to_owned();
+        let request = pb::RollbackReleaseRequest { stack, dry_run, ..<_>::default() };
+        let caller = Caller { name: "bob".to_owned(), principal: ADMIN };
+        if dry_run {
+            let mut draft = Draft::new(&self.0.state, self.0.now);
+            let entropy = &mut types::entropy::SeededEntropy::new(1);
+            return roll_back(&mut draft, &request, &caller, entropy);
+        }
+        self.edit(&ADMIN, |draft, entropy| roll_back(draft, &request, &caller, entropy))
     }
 
     fn history(&self) -> Vec<pb::Release> {

@@ -25,14 +25,12 @@ impl Plan {
     /// If the cluster refuses a change, or a service does not converge.
     pub async fn apply(mut self, client: &Client, wait: &WaitArgs) -> Result<Option<u64>> {
         self.check_renames()?;
+        self.confirm().await?;
 
         crate::host_paths::record(client, &self.host_paths).await?;
         if !self.host_paths.is_empty() {
             self.choose_nodes_again(client).await?;
         }
-
-        let new_data = self.find_new_data(client).await;
-        let not_yet_owned = earlier_backups::warn(client, new_data).await;
 
         self.create_resources(client).await?;
         let release = self.release(client, wait).await?;
@@ -42,7 +40,10 @@ impl Plan {
             self.apply_in_waves(client, wait).await?;
         }
         self.finish(client).await;
-        earlier_backups::warn(client, not_yet_owned).await;
+
+        for harm in earlier_backups::search(client, self.harms.unsearched).await.harms {
+            out::note(&format!("warning: {harm}"));
+        }
         Ok(release)
     }
 
@@ -171,7 +172,7 @@ impl Plan {
         self.name_image_volumes(client, name, &spec).await?;
 
         let (verb, service) = match before {
-            None => ("created", service::create(client, spec).await?),
+            None => ("created", service::create(client, spec, self.harms.are_confirmed).await?),
             Some(same) if action == Action::Keep && !needs_login(&same, &spec) => {
                 ("unchanged", same)
             }

@@ -18,7 +18,12 @@ const HINT_PREFIX: &str = "\nhint: ";
 
 /// Validates the plan against the cluster. Fails if the cluster would reject any of its changes.
 pub(crate) async fn with_cluster(client: &Client, plan: &mut Plan) -> Result<()> {
-    report_result(&plan.ask_leader(client).await?)
+    let mut answer = plan.ask_leader(client).await?;
+
+    // The harms are shown when the user is asked.
+    plan.harms.of_leader = std::mem::take(&mut answer.harms);
+    answer.warnings.retain(|warning| !plan.harms.of_leader.contains(warning));
+    report_result(&answer)
 }
 
 /// Validates the stack against an empty cluster of this release, assuming that external objects

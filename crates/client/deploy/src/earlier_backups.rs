@@ -1,7 +1,7 @@
-//! Warns when a deploy creates a volume of which its target already has a backup.
+//! Finds the volumes that a deploy creates although their target already has a backup.
 //!
 //! After the loss of a cluster, or of a part of its state, the service would start without its data
-//! and look healthy. The deploy continues, because the user may have removed the volume on purpose.
+//! and look healthy, so that is a harm. If the user has removed the volume, it is only a warning.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -47,12 +47,19 @@ impl Plan {
 
         let existing = match Volumes::list(client).await {
             Ok(existing) => existing,
+            // A dry run then checks the files alone.
+            Err(error) if error.is(rpc::Refusal::NoManager) => return Vec::new(),
             Err(error) => {
                 warn_of_failed_search("new volumes", &error.to_string());
                 return Vec::new();
             }
         };
-        volumes.into_iter().filter(|volume| existing.copies(&volume.name).is_empty()).collect()
+
+        let is_new = |volume: &NewVolume| {
+            existing.copies(&volume.name).is_empty()
+                && self.host_paths.iter().all(|found| found.volume != volume.name)
+        };
+        volumes.into_iter().filter(is_new).collect()
     }
 
     /// Returns the target of the volumes that name none. A deployer may not ask for it.
@@ -128,9 +135,16 @@ fn warn_of_failed_search(subject: &str, why: &str) {
     ));
 }
 
-/// Warns of each volume that has a backup with other data. Returns those that the user may not ask
-/// about: a deployer owns a volume only once it is deployed.
-pub(crate) async fn warn(client: &Client, volumes: Vec<NewVolume>) -> Vec<NewVolume> {
+/// The result of a search for earlier backups.
+pub(crate) struct Found {
+    /// A sentence for each volume whose data the cluster does not know.
+    pub(crate) harms: Vec<String>,
+    /// The volumes that the user may not ask about: a deployer owns one only once it is deployed.
+    pub(crate) denied: Vec<NewVolume>,
+}
+
+/// Looks for backups with other data, and warns of those that are no harm.
+pub(crate) async fn search(client: &Client, volumes: Vec<NewVolume>) -> Found {
     let searches = volumes.into_iter().map(|volume| async move {
         let listing =
             Box::pin(list_snapshots(client, &volume.target, &volume.name, Patience::Full));
@@ -141,14 +155,17 @@ pub(crate) async fn warn(client: &Client, volumes: Vec<NewVolume>) -> Vec<NewVol
     let results: Vec<_> =
         futures_util::stream::iter(searches).buffered(SEARCHES_MAX).collect().await;
 
+    let mut harms = Vec::new();
     let mut denied = Vec::new();
     for (volume, listed) in results {
         match listed {
-            Ok(listed) => {
-                if let Some(snapshot) = newest_with_other_data(&listed) {
-                    out::note_with_hints(&warning(&volume, snapshot));
+            Ok(listed) => match newest_with_other_data(&listed) {
+                Some(snapshot) if is_forgotten(&listed, snapshot) => {
+                    harms.push(describe(&volume, snapshot));
                 }
-            }
+                Some(snapshot) => out::note(&format!("warning: {}", describe(&volume, snapshot))),
+                None => {}
+            },
             Err(CliError::Call { code: tonic::Code::PermissionDenied, .. }) => denied.push(volume),
             Err(error) if error.is_not_found() => denied.push(volume),
             Err(error) if error.to_string().contains(NO_REPOSITORY) => {}
@@ -158,7 +175,13 @@ pub(crate) async fn warn(client: &Client, volumes: Vec<NewVolume>) -> Vec<NewVol
             )),
         }
     }
-    denied
+    Found { harms, denied }
+}
+
+/// Whether the cluster state has never known the data of a backup, so that no user can have removed
+/// its volume.
+fn is_forgotten(listed: &OperationStatus, snapshot: &BackupSnapshot) -> bool {
+    listed.origin.is_empty() && snapshot.time_ns < listed.known_since_ns
 }
 
 fn newest_with_other_data(listed: &OperationStatus) -> Option<&BackupSnapshot> {
@@ -169,16 +192,16 @@ fn newest_with_other_data(listed: &OperationStatus) -> Option<&BackupSnapshot> {
     })
 }
 
-/// The hint names the snapshot, because the new volume's own backups soon become the newest.
-fn warning(volume: &NewVolume, snapshot: &BackupSnapshot) -> String {
+/// The command names the snapshot, because the new volume's own backups soon become the newest.
+fn describe(volume: &NewVolume, snapshot: &BackupSnapshot) -> String {
     let NewVolume { name, target } = volume;
     let id = &snapshot.id;
     let age = out::human::ago(types::Timestamp(snapshot.time_ns), out::human::now()).to_lowercase();
     let dump = if snapshot.dump { " with --as NAME, and load its dump" } else { "" };
     format!(
-        "warning: volume {name} is created without the data that target {target} has under its \
-         name, from {age}\nhint: to get that data back, run `swarmctl volume restore {name} \
-         --target {target} --snapshot {id:.8}`{dump}"
+        "volume {name} is created without the data that target {target} has under its name, from \
+         {age}; to get that data back, run `swarmctl volume restore {name} --target {target} \
+         --snapshot {id:.8}`{dump}"
     )
 }
 
@@ -203,6 +226,17 @@ mod tests {
             ..<_>::default()
         };
         newest_with_other_data(&listed).map(|snapshot| snapshot.id.clone())
+    }
+
+    #[test]
+    fn a_backup_is_no_harm_if_the_cluster_has_known_its_volume() {
+        let is_harm = |origin: &str, time_ns| {
+            let origin = origin.to_owned();
+            let listed = OperationStatus { origin, known_since_ns: 5, ..<_>::default() };
+            is_forgotten(&listed, &BackupSnapshot { time_ns, ..<_>::default() })
+        };
+
+        assert_eq!([is_harm("", 4), is_harm("", 6), is_harm("claim", 4)], [true, false, false]);
     }
 
     #[test]

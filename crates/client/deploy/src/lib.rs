@@ -8,6 +8,7 @@ mod apply;
 pub mod builds;
 mod check;
 mod conflicts;
+mod consent;
 mod diff;
 mod earlier_backups;
 mod file_owners;
@@ -37,6 +38,7 @@ mod sequence;
 mod take_over;
 mod volumes;
 
+pub use consent::OnHarm;
 pub use diff::spec_changes;
 pub use former_images::former_images;
 pub use image_volumes::inspect::require_named_volumes;

@@ -73,6 +73,11 @@ impl Plan {
         client: &Client,
         options: &OneOffOptions,
     ) -> Result<api::Service> {
+        // The service is not changed, so its harms do not happen. They are named all the same.
+        for harm in &self.harms.of_leader {
+            manager_client::out::note(&format!("warning: {harm}"));
+        }
+
         crate::host_paths::record(client, &self.host_paths).await?;
         if !self.host_paths.is_empty() {
             self.choose_nodes_again(client).await?;
@@ -94,7 +99,9 @@ impl Plan {
         let tasks = tasks_of(client, deployed.map(|service| &service.id)).await?;
         follow_data(&mut spec, &volumes, &tasks);
 
-        let job = service::create(client, (&spec).into()).await?;
+        // The job uses the data of its service, even if another project shares that.
+        let accepts = true;
+        let job = service::create(client, (&spec).into(), accepts).await?;
 
         // The job exists, so the command must continue to follow it.
         if let Err(why) = self.built.accept(client).await {

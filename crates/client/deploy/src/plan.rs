@@ -23,6 +23,7 @@ use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, WatchServiceRequest};
 
 use crate::builds::Built;
+use crate::consent::{Harms, OnHarm};
 use crate::files::{self, File};
 use crate::image_volumes::Unnamed;
 use crate::places::with_hint;
@@ -51,6 +52,8 @@ pub struct Options {
     pub rolls_back: bool,
     /// Whether an unused network of the stack is created again if it has other settings.
     pub replaces_networks: bool,
+    /// What happens if the deploy would do harm.
+    pub on_harm: OnHarm,
 }
 
 /// The maximum number of concurrent image lookups.
@@ -115,6 +118,8 @@ pub struct Plan {
     pub(crate) host_paths: Vec<host_paths::Record>,
     /// For a Git source: the digest of the rendered project.
     pub(crate) rendered: Option<String>,
+    /// What the deploy does only with the user's consent.
+    pub(crate) harms: Harms,
 }
 
 impl Plan {
@@ -137,6 +142,7 @@ impl Plan {
             is_preview: false,
             built: Built::default(),
             rendered: None,
+            harms: Harms::default(),
             images: stack.services.iter().map(|s| Pinned::as_named(&s.image)).collect(),
             stack,
         }

@@ -30,6 +30,7 @@ pub use self::lines::Line;
 pub(crate) use self::revision::source_of;
 pub use self::revision::{checkout_of, checkout_of_choice, of as revision_of};
 use crate::apply::needs_login;
+use crate::consent::OnHarm;
 use crate::plan::{Action, Plan, container};
 use crate::preserve::normalized;
 use crate::remove;
@@ -155,10 +156,7 @@ impl Plan {
                     "this deploy cannot be a release, because {why}\nhint: deploy it by hand"
                 )));
             }
-            out::note(&format!(
-                "warning: this deploy is not recorded as a release, and is not rolled back if it \
-                 fails: {why}"
-            ));
+            warn_of_obstacle(&why);
             return Ok(None);
         }
 
@@ -175,6 +173,9 @@ impl Plan {
             local_user: local_user(),
             rendered: self.rendered.clone().unwrap_or_default(),
             remove,
+            accepts_harms: self.options.on_harm == OnHarm::Accept,
+            accepted_harms: self.harms.all(),
+            client_harms: self.harms.of_client.clone(),
             images: Some(pb::ReleaseImages { staged: self.built.staged() }),
             policy: Some(pb::ReleasePolicy {
                 rolls_back: self.options.rolls_back,
@@ -198,6 +199,25 @@ impl Plan {
         let send = || async { call(&attempt, client.releases().start(request.clone())).await };
         let release = unanswered::start(&request, wait.timeout, send).await?;
         Ok(Some((release, steps)))
+    }
+
+    /// Says in a dry run if the deploy would get no release.
+    ///
+    /// # Errors
+    /// If the services cannot be listed.
+    pub async fn preview_release(&self, client: &Client) -> Result<()> {
+        // A plan that has checked the files alone knows no services, and has no cluster to ask.
+        if self.services.is_empty() {
+            return Ok(());
+        }
+
+        let steps = self.steps(client).await?;
+        if steps.iter().any(Step::is_change)
+            && let Some(why) = self.obstacle(&steps)
+        {
+            warn_of_obstacle(&why);
+        }
+        Ok(())
     }
 
     /// Decides on each service as it is now. Another deploy may have ended since the plan was made.
@@ -230,6 +250,13 @@ impl Plan {
         // The cluster adds logins, and may restore other specs than the current ones.
         (bytes > RELEASE_BYTES_MAX * 3 / 4).then(|| "its specs are too large".to_owned())
     }
+}
+
+fn warn_of_obstacle(why: &str) {
+    out::note(&format!(
+        "warning: this deploy is not recorded as a release, and is not rolled back if it fails: \
+         {why}"
+    ));
 }
 
 /// Warns if a service gets an image again that the stack has been rolled back from.

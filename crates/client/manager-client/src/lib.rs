@@ -3,7 +3,7 @@
 //! - [`client`], [`endpoint`], [`ssh`], [`https`]: connections. [`error`]: errors and exit codes.
 //! - [`level`], [`previous`]: the feature levels and the releases that this client works with.
 //! - [`resolve`]: finding an object by name or ID. [`list`]: listing objects.
-//! - [`check`]: dry runs. [`wait`]: all waiting.
+//! - [`check`]: dry runs. [`consent`]: accepting harm. [`wait`]: all waiting.
 //! - [`input`], [`out`]: input files, standard output and standard error.
 //! - [`service`], [`network`], [`secret_config`]: creating and removing objects.
 //! - [`pin`]: resolving tags to digests. [`registry`]: registry credentials.
@@ -18,6 +18,7 @@
 
 pub mod check;
 pub mod client;
+pub mod consent;
 pub mod credentials_file;
 pub mod debug;
 pub mod endpoint;

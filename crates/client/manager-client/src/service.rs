@@ -8,19 +8,21 @@ use crate::out::inspect::combine_errors;
 use crate::wait::{WaitArgs, removal};
 use crate::{out, resolve};
 
-/// Creates a service.
+/// Creates a service. `accepts` says whether the user accepts harm.
 ///
 /// # Errors
 /// If the cluster refuses.
-pub async fn create(client: &Client, spec: ServiceSpec) -> Result<Service> {
+pub async fn create(client: &Client, spec: ServiceSpec, accepts: bool) -> Result<Service> {
     let name = spec.annotations.as_ref().map_or("", |a| &a.name);
     let attempt = format!("create service {name}");
     let request = api::CreateServiceRequest { spec: Some(spec) };
+    let request = rpc::admission::with_acceptance(tonic::Request::new(request), accepts);
     let created = call(&attempt, client.control().create_service(request)).await?;
     Ok(created.service.unwrap_or_default())
 }
 
-/// Updates or rolls back a service. `attempt` describes the call in errors.
+/// Updates or rolls back a service, whose harms the user has already seen. `attempt` describes
+/// the call in errors.
 ///
 /// # Errors
 /// If the cluster refuses.
@@ -29,7 +31,7 @@ pub async fn update(
     attempt: &str,
     request: api::UpdateServiceRequest,
 ) -> Result<Service> {
-    Ok(update_with_consequences(client, attempt, request).await?.service)
+    Ok(update_with_consequences(client, attempt, request, true).await?.service)
 }
 
 /// The result of an update.
@@ -40,7 +42,8 @@ pub struct Updated {
     pub consequences: Vec<String>,
 }
 
-/// Like [`update`], for a caller that has not shown the consequences beforehand.
+/// Like [`update`], for a caller that has not shown the consequences beforehand. `accepts` says
+/// whether the user accepts harm.
 ///
 /// # Errors
 /// If the cluster refuses.
@@ -48,9 +51,11 @@ pub async fn update_with_consequences(
     client: &Client,
     attempt: &str,
     request: api::UpdateServiceRequest,
+    accepts: bool,
 ) -> Result<Updated> {
     let send = async {
         let request = rpc::admission::from_full_client(request);
+        let request = rpc::admission::with_acceptance(request, accepts);
         let response = client.control().update_service(request).await?;
         let consequences = rpc::admission::consequences(response.metadata());
         Ok(response

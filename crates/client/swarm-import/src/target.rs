@@ -111,9 +111,10 @@ impl<'a> Target<'a> {
                 call(attempt, created).await?.config.map(|created| created.id)
             }
             Change::Service(spec) => {
-                let spec = Some(self.with_ids(&spec));
-                let created = control.create_service(api::CreateServiceRequest { spec });
-                call(attempt, created).await?.service.map(|created| created.id)
+                // The services run like this already, even if two stacks share a volume.
+                let accepts = true;
+                let spec = self.with_ids(&spec);
+                Some(manager_client::service::create(self.client, spec, accepts).await?.id)
             }
             Change::RemoveServiceId(_) | Change::RemoveNetworkId(_) | Change::LaterService(_) => {
                 None

@@ -6,6 +6,9 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 /// Says whether the client can express every setting of a mount, as `1` or `0`.
 const FULL_CLIENT_KEY: &str = "swarm-full-spec";
 
+/// Says whether the user accepts harm, as `1` or `0`. Only `swarmctl` sends it.
+const ACCEPT_KEY: &str = "swarm-accept";
+
 /// Holds the consequences of an update, one per line.
 const CONSEQUENCES_KEY: &str = "swarm-consequences-bin";
 
@@ -30,6 +33,18 @@ pub fn from_limited_client<T>(message: T) -> Request<T> {
 /// prints no warning about an amended update, so its omissions take effect.
 pub fn is_from_limited_client<T>(request: &Request<T>) -> bool {
     request.metadata().get(FULL_CLIENT_KEY).is_some_and(|value| value == "0")
+}
+
+/// Tells the leader whether the user has given `--accept`.
+pub fn with_acceptance<T>(mut request: Request<T>, accepts: bool) -> Request<T> {
+    let value = MetadataValue::from_static(if accepts { "1" } else { "0" });
+    request.metadata_mut().insert(ACCEPT_KEY, value);
+    request
+}
+
+/// Returns what [`with_acceptance`] has said, or `None` for a client that accepts with a label.
+pub fn acceptance<T>(request: &Request<T>) -> Option<bool> {
+    request.metadata().get(ACCEPT_KEY).map(|value| value == "1")
 }
 
 /// Adds as many consequences to a response as fit.

@@ -28,10 +28,12 @@ pub enum Refusal {
     IncompleteLogs,
     /// A restore would leave behind a volume that must be on the same node.
     SplitsGroup,
+    /// The change does harm that the user has not accepted.
+    Harmful,
 }
 
 impl Refusal {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Removed,
         Self::NoManager,
         Self::Locked,
@@ -41,6 +43,7 @@ impl Refusal {
         Self::Immutable,
         Self::IncompleteLogs,
         Self::SplitsGroup,
+        Self::Harmful,
     ];
 
     fn name(self) -> &'static str {
@@ -54,6 +57,7 @@ impl Refusal {
             Self::Immutable => "immutable",
             Self::IncompleteLogs => "incomplete-logs",
             Self::SplitsGroup => "splits-group",
+            Self::Harmful => "harmful",
         }
     }
 

@@ -7,11 +7,12 @@
 //! [`complete_spec`] puts back the data and the protection that a spec lacks only because of its
 //! [`Author`]. [`review`] compares the application before and after all changes, and returns each
 //! [`Consequence`] for its data and its logins. Both are pure. An entrance wraps its edits in a
-//! [`Review`], and shows the answer. See `design/admission.md`.
+//! [`Review`], and refuses its [`Harms`]. See `design/admission.md`.
 
 mod consequence;
 mod data;
 pub mod former_writers;
+pub mod harms;
 mod images;
 pub mod left_data;
 mod logins;
@@ -35,6 +36,7 @@ use volume_claims::continuity;
 pub use volume_claims::continuity::{Author, Protection};
 
 pub use self::consequence::{Consequence, Data, Effect, sentences};
+pub use self::harms::{Consent, Harms};
 
 type Result<T> = std::result::Result<T, ControlError>;
 
@@ -149,6 +151,16 @@ impl Review {
     /// Returns the consequences of the edits.
     pub fn finish(&self, draft: &Draft) -> Vec<Consequence> {
         review(&self.before, draft.state(), &self.changes(draft))
+    }
+
+    /// Returns those of the `consequences` of the edits that need consent.
+    pub fn harms(&self, draft: &Draft, consequences: &[Consequence]) -> Harms {
+        Harms::of(consequences, &self.changes(draft))
+    }
+
+    /// Returns the state before the edits.
+    pub fn before(&self) -> &State {
+        &self.before
     }
 
     fn changes<'a>(&'a self, draft: &'a Draft) -> Vec<ServiceChange<'a>> {

@@ -1,6 +1,7 @@
 //! Tests of the pure rules. `releases::tests::kept_data` has those that need tasks and claims.
 
 mod downgrades;
+mod harms;
 mod left_data;
 mod reviews;
 mod rollbacks;

@@ -36,6 +36,9 @@ pub enum ControlError {
     /// A restore would leave behind a volume that must be on the same node.
     #[error("{0}")]
     SplitsGroup(String),
+    /// The change does harm that the user has not accepted.
+    #[error("{0}")]
+    Harmful(String),
     /// The update would change an immutable field.
     #[error("{0}")]
     Immutable(String),

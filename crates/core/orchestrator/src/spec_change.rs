@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use spec_diff::{Difference, only_stops_or_starts};
+use types::naming::ACCEPT_LABEL;
 use types::service::{CanaryPhase, UpdateState, UpdateStatus};
 use types::{Service, ServiceMode, ServiceSpec, Timestamp, UpdateOrigin};
 
@@ -65,6 +66,17 @@ fn only_scales(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     old.mode != new.mode && scaled == *new && Difference::between(old, new) == Difference::NONE
 }
 
+/// Whether a new spec differs only in the label that accepts a change.
+fn only_accepts(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let Some(code) = new.annotations.labels.get(ACCEPT_LABEL) else {
+        return false;
+    };
+
+    let mut labeled = old.clone();
+    let earlier = labeled.annotations.labels.insert(ACCEPT_LABEL.to_owned(), code.clone());
+    earlier.as_ref() != Some(code) && labeled == *new
+}
+
 /// Whether the service has a rollback target whose tasks differ from the current ones.
 fn was_updated(service: &Service) -> bool {
     let previous = service.previous_spec.as_ref();
@@ -75,6 +87,13 @@ fn was_updated(service: &Service) -> bool {
 /// Sets a new spec and adjusts the service's update status and rollback target. `now` is the
 /// transaction's time, which identifies a resumed update.
 pub fn revise(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
+    // Docker's clients must store this label before the rollback that it accepts.
+    if only_accepts(&service.spec, &spec) {
+        service.spec = Arc::new(spec);
+        service.spec_version = service.next_spec_version();
+        return;
+    }
+
     let effect = UpdateEffect::of(service, &spec);
 
     if let UpdateEffect::New = effect {

@@ -9,6 +9,9 @@ pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 /// none of its tasks serves, as under Docker Compose.
 pub const RESOLVE_STARTING_LABEL: &str = "swarmctl.resolve-starting";
 
+/// A service label with the code of a harmful change that the user accepts.
+pub const ACCEPT_LABEL: &str = "swarmctl.accept";
+
 /// An empty label that marks the container of a task.
 pub const LABEL_TASK: &str = "com.docker.swarm.task";
 /// Task id.

@@ -97,6 +97,7 @@ fn deploy(draft: &mut Draft, step: &Step, rng: &mut Rng) -> Edited {
         after: newest.unwrap_or(0),
         services: specs.iter().map(to_release).collect(),
         remove: vec![format!("{STACK}_extra")],
+        accepts_harms: true,
         policy: Some(pb::ReleasePolicy {
             rolls_back: true,
             waits_for_health: true,
@@ -108,8 +109,12 @@ fn deploy(draft: &mut Draft, step: &Step, rng: &mut Rng) -> Edited {
 }
 
 fn roll_back(draft: &mut Draft, with_data: bool, rng: &mut Rng) -> Edited {
-    let request =
-        pb::RollbackReleaseRequest { stack: STACK.to_owned(), with_data, ..<_>::default() };
+    let request = pb::RollbackReleaseRequest {
+        stack: STACK.to_owned(),
+        with_data,
+        accepts_harms: true,
+        ..<_>::default()
+    };
     releases::roll_back(draft, &request, &caller(), rng).map(drop)
 }
 

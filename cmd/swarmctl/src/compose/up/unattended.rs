@@ -25,7 +25,7 @@ use crate::spec::build::container_mut;
 pub(crate) struct Unattended {
     /// The digest of a rendered project that needs no deploy.
     applied: String,
-    accepts_unset: bool,
+    pub(super) accepts_unset: bool,
     rendered: OnceLock<String>,
     changed_files: OnceLock<ChangedFiles>,
     node_builds: OnceLock<NodeBuilds>,

@@ -193,6 +193,7 @@ impl Checker {
     fn report_consequences(&mut self) {
         let consequences = self.review.finish(&self.draft);
         self.answer.warnings.extend(admission::sentences(&consequences));
+        self.answer.harms = self.review.harms(&self.draft, &consequences).sentences();
     }
 
     /// Reports what the routes and sets of the services still lack, now that all of them exist.

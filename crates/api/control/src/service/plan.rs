@@ -62,7 +62,8 @@ pub fn of(
     now: Timestamp,
     is_canceled: &dyn Fn() -> bool,
 ) -> Result<pb::PlanServiceResponse, ControlError> {
-    let Drafted { old, service, impossible, consequences } = draft(state, change, principal, now)?;
+    let Drafted { old, service, impossible, consequences, harms } =
+        draft(state, change, principal, now)?;
     let prediction =
         dry_run::predict(state, &service, now, is_canceled).map_err(|error| match error {
             DryRunError::Canceled => ControlError::Unavailable(error.to_string()),
@@ -77,6 +78,7 @@ pub fn of(
         old_spec: old.map(|service| api::ServiceSpec::from(service.spec.as_ref())),
         new_spec: Some(api::ServiceSpec::from(new.as_ref())),
         impossible,
+        harms,
         warnings: service::warnings(state, old.map(|service| service.id), new),
         ..Default::default()
     };
@@ -99,6 +101,7 @@ struct Drafted<'a> {
     /// Why the nodes can never run the spec. The real change would be rejected for these reasons.
     impossible: Vec<String>,
     consequences: Vec<Consequence>,
+    harms: Vec<String>,
 }
 
 /// Drafts a change. A spec that the nodes can never run is not an error here, because the preview
@@ -136,11 +139,10 @@ fn draft<'a>(
 
     let old = old.map(AsRef::as_ref);
     match drafted {
-        Ok(service) => access::authorize(&mut draft, state, 0, principal).map(|()| Drafted {
-            old,
-            service,
-            impossible: Vec::new(),
-            consequences: review.finish(&draft),
+        Ok(service) => access::authorize(&mut draft, state, 0, principal).map(|()| {
+            let consequences = review.finish(&draft);
+            let harms = review.harms(&draft, &consequences).sentences();
+            Drafted { old, service, impossible: Vec::new(), consequences, harms }
         }),
         Err(refusal) => {
             if is_rollback {
@@ -148,7 +150,7 @@ fn draft<'a>(
             }
             let impossible = only_impossible(state, old.map(|old| old.id), &spec).ok_or(refusal)?;
             let service = Arc::new(dry_run::with_spec(state, old, spec, now));
-            Ok(Drafted { old, service, impossible, consequences: Vec::new() })
+            Ok(Drafted { old, service, impossible, consequences: Vec::new(), harms: Vec::new() })
         }
     }
 }

@@ -417,7 +417,20 @@ fn describe_operation(state: &State, operation: &Operation) -> pb::OperationStat
         outcome: Some((&outcome).into()),
         created_at_ns: state.wall_time(operation.meta.created_at).0,
         other_ids: Vec::new(),
+        known_since_ns: known_since(state, &operation.target).0,
     }
+}
+
+/// Returns the time after which the cluster state has known every volume that was backed up to a
+/// target. If such a volume is gone, a user has removed it.
+fn known_since(state: &State, target: &str) -> types::Timestamp {
+    let added = state.target(target).map(|target| target.meta.created_at);
+
+    // A recovery forgets volumes. It changes the cluster's record, so it is no later than this.
+    let whole_since = state.cluster().map(|cluster| {
+        if cluster.recoveries > 0 { cluster.meta.updated_at } else { cluster.meta.created_at }
+    });
+    state.wall_time(added.max(whole_since).unwrap_or(state.time()))
 }
 
 /// One operation, or all backups and restores.

@@ -1,6 +1,6 @@
 //! What a new release or a removed service means for the source of its stack.
 
-use admission::{Consequence, Effect};
+use admission::{Consent, harms};
 use cluster_state::{Draft, Record, State};
 use control_base::crud;
 use control_base::error::ControlError;
@@ -15,42 +15,27 @@ use crate::{Caller, Result};
 
 const DIGEST_BYTES_MAX: usize = 64;
 
-/// Returns the consequences that an unattended deploy must not have, as sentences.
-pub(crate) fn losses(consequences: &[Consequence]) -> Vec<String> {
-    let needs_person = |consequence: &&Consequence| {
-        matches!(
-            consequence.effect,
-            Effect::DataLeft { .. }
-                | Effect::ProtectionEnded(..)
-                | Effect::RetentionShortened { .. }
-                | Effect::LoginRemoved { .. }
-                | Effect::ImageDowngraded
-        )
-    };
-    let losses: Vec<_> = consequences.iter().filter(needs_person).cloned().collect();
-    admission::sentences(&losses)
-}
-
-/// Links a deploy of the source to its attempt. A deploy by anybody else pauses the source.
-/// `before` is the state without the release.
+/// Refuses the `found` harms of a deploy unless they are accepted. Links a deploy of the source to
+/// its attempt, and pauses the source for one by anybody else. `before` is the state without the
+/// release.
 ///
 /// # Errors
-/// If the source may not start this release. The draft must then be dropped.
+/// If the caller may not start this release. The draft must then be dropped.
 pub(crate) fn admit_deploy(
     draft: &mut Draft,
     before: &State,
     request: &pb::StartReleaseRequest,
     caller: &Caller,
     release: &mut pb::Release,
-    losses: &[String],
+    found: &[String],
 ) -> Result<()> {
-    let Some(source) = draft.state().git_source(&request.stack) else {
-        return Ok(());
-    };
-    if caller.name != user_name(&request.stack) {
+    let is_by_source = caller.name == user_name(&request.stack);
+    let source = if is_by_source { draft.state().git_source(&request.stack) } else { None };
+    let Some(source) = source else {
+        harms::check(found, Consent::given(request.accepts_harms, &request.accepted_harms))?;
         release.notes.extend(yield_to_person(draft, &request.stack, "deployed")?);
         return Ok(());
-    }
+    };
     check_role(draft.state(), source)?;
 
     // The job may have waited for `compose down`, and a source pauses itself only between jobs.
@@ -67,8 +52,8 @@ pub(crate) fn admit_deploy(
         let text = "the Git source was paused or changed in the meantime";
         return Err(ControlError::Precondition(text.to_owned()));
     };
-    if !losses.is_empty() && attempt.accepted < Some(Hold::Losses) {
-        return Err(ControlError::Precondition(format!("{HELD_REFUSAL}: {}", losses.join("; "))));
+    if !found.is_empty() && attempt.accepted < Some(Hold::Losses) {
+        return Err(ControlError::Precondition(format!("{HELD_REFUSAL}: {}", found.join("; "))));
     }
 
     attempt.state = AttemptState::Deploying;

@@ -157,14 +157,14 @@ fn half_converted_data_is_not_downgraded_by_this_release_or_the_next() {
 }
 
 #[test]
-fn only_a_rollback_that_names_its_release_downgrades_half_converted_data() {
+fn only_an_accepted_rollback_downgrades_half_converted_data() {
     let mut shop = shop_with(&[database("db:1")]);
     shop.start(&[database("slow")]);
     shop.report_slow_tasks(TaskState::Failed, "its health check failed");
     shop.finish();
 
-    let refused = shop.roll_back(&ADMIN, 0).unwrap_err().to_string();
-    assert!(refused.ends_with("to return anyway, name release 1"), "{refused}");
+    let refused = shop.try_roll_back(false).unwrap_err().to_string();
+    assert!(refused.contains("an earlier image starts on data"), "{refused}");
 
     shop.roll_back(&ADMIN, 1).unwrap();
     shop.finish();

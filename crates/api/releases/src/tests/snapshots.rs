@@ -111,6 +111,7 @@ impl Shop {
             stack: "shop".to_owned(),
             number,
             with_data: true,
+            accepts_harms: true,
             ..pb::RollbackReleaseRequest::default()
         };
         let caller = Caller { name: "bob".to_owned(), principal: who.clone() };

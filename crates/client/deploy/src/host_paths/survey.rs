@@ -26,7 +26,7 @@ pub(super) type Answers = BTreeMap<NodeId, BTreeMap<String, Content>>;
 pub(crate) struct Record {
     pub(super) node: NodeId,
     pub(super) hostname: String,
-    pub(super) volume: String,
+    pub(crate) volume: String,
     pub(super) path: String,
     pub(super) options: Labels,
     pub(super) labels: Labels,

@@ -22,6 +22,8 @@ async fn roll_back(
         stack: fields.get("id").into(),
         number: fields.number("number")?,
         dry_run,
+        // The form has shown the harms, and `perform` checks that no release has begun since.
+        accepts_harms: true,
         // The manager records this only for a local console that has no user of the cluster.
         local_user: std::env::var("USER").unwrap_or_default(),
         ..pb::RollbackReleaseRequest::default()
@@ -63,6 +65,9 @@ pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
     }
 
     let mut warnings = [planned.notes.as_slice(), &preview.warnings].concat();
+    let unshown: Vec<_> =
+        preview.harms.into_iter().filter(|harm| !warnings.contains(harm)).collect();
+    warnings.extend(unshown);
     if git_source(client, stack).await.is_ok_and(|source| source.status != "paused") {
         warnings.push(PAUSE_WARNING.to_owned());
     }

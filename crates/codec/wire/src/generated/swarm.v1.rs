@@ -3372,6 +3372,9 @@ pub struct OperationStatus {
     /// In the response to a start with `other_volumes`: the IDs of their operations, in that order.
     #[prost(string, repeated, tag = "250")]
     pub other_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The cluster state has known every volume that was backed up to the target after this time.
+    #[prost(fixed64, tag = "2140")]
+    pub known_since_ns: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListBackupHealthRequest {}
@@ -4278,6 +4281,9 @@ pub struct CheckChangesResponse {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// The warnings for which the change is refused, unless the user accepts them.
+    #[prost(string, repeated, tag = "2140")]
+    pub harms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainRequest {
@@ -4617,6 +4623,9 @@ pub struct PlanServiceResponse {
     /// What is allowed and hardly meant.
     #[prost(string, repeated, tag = "16")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The warnings for which the change is refused, unless the user accepts them.
+    #[prost(string, repeated, tag = "2140")]
+    pub harms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlannedNode {
@@ -8515,6 +8524,15 @@ pub struct StartReleaseRequest {
     /// Only from a Git source: the digest of the rendered project.
     #[prost(string, tag = "1420")]
     pub rendered: ::prost::alloc::string::String,
+    /// Whether the user accepts every harm. A Git source needs `git sync --accept` instead.
+    #[prost(bool, tag = "2140")]
+    pub accepts_harms: bool,
+    /// The harms that the user has read and accepted.
+    #[prost(string, repeated, tag = "2141")]
+    pub accepted_harms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The harms that only the client can see.
+    #[prost(string, repeated, tag = "2142")]
+    pub client_harms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseImages {
@@ -8553,6 +8571,9 @@ pub struct RollbackReleaseRequest {
     /// With `with_data`: prefixes of the IDs of the snapshots to restore instead of the default ones.
     #[prost(string, repeated, tag = "1300")]
     pub snapshots: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the user accepts every harm. A dry run returns them in any case.
+    #[prost(bool, tag = "2140")]
+    pub accepts_harms: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RollbackReleaseResponse {
@@ -8562,6 +8583,9 @@ pub struct RollbackReleaseResponse {
     /// Why there is nothing to do, or what the user should know about the data of services.
     #[prost(string, repeated, tag = "2")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What the rollback is refused for, unless the user accepts it.
+    #[prost(string, repeated, tag = "2140")]
+    pub harms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseLeaseRequest {

@@ -78,6 +78,7 @@ const fn row(
 /// [`Access::Admin`] would reject specs that were accepted before.
 #[rustfmt::skip]
 pub static CLIENT_LABELS: &[ClientLabel] = &[
+    row("swarmctl.accept", &[Service], &[User], &[Leader], Deployer),
     row("swarmctl.adopted-from", &[Volume], &[Client], &[Client], Deployer),
     row("swarmctl.awaited-logins", &[Service], &[Client], &[Client, Leader], Deployer),
     // The reader ignores a backup command, which could name a service of another stack.

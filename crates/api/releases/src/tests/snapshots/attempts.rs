@@ -64,6 +64,7 @@ fn undo_with(shop: &mut Shop, number: u64, ids: &[&str]) -> Result<pb::RollbackR
         stack: "shop".to_owned(),
         number,
         with_data: true,
+        accepts_harms: true,
         snapshots: ids.iter().map(|id| (*id).to_owned()).collect(),
         ..pb::RollbackReleaseRequest::default()
     };

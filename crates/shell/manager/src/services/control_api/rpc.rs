@@ -4,9 +4,10 @@
 //! clock, which may differ from the wall clock.
 
 use access::Principal;
-use admission::Author;
+use admission::{Author, Review};
 use cluster_state::Draft;
 use control::filter::CommonFilters;
+use control::service::consent::Acceptance;
 use control::{
     ControlError, cluster, config, crud, extension, network, node, secret, service, task,
 };
@@ -176,16 +177,20 @@ impl Control for ControlApi {
         &self,
         request: Request<api::CreateServiceRequest>,
     ) -> Reply<api::CreateServiceResponse> {
+        let accepts = rpc::admission::acceptance(&request);
         let spec = service::spec(request.into_inner().spec).or_status()?;
+        let acceptance = Acceptance::of(accepts, &spec);
+
         self.edit(|draft| {
             let now = draft.state().time();
-            let before = draft.state().clone();
+            let review = Review::begin(draft);
             let created = service::create(draft, spec, now, &mut SystemEntropy)?;
             ingress_rules::auth_service::check::check_new_service(
-                &before,
+                review.before(),
                 draft.state(),
                 &created,
             )?;
+            acceptance.check(&review, draft, &created)?;
             Ok(api::CreateServiceResponse { service: Some(service::to_api(&created)) })
         })
         .await
@@ -197,11 +202,13 @@ impl Control for ControlApi {
     ) -> Reply<api::UpdateServiceResponse> {
         let is_limited = rpc::admission::is_from_limited_client(&request);
         let author = if is_limited { Author::LimitedClient } else { Author::FullClient };
+        let accepts = rpc::admission::acceptance(&request);
         let request = request.into_inner();
         let version = crud::version(request.service_version).or_status()?;
         let rollback = request.rollback() == api::update_service_request::Rollback::Previous;
         let id = request.service_id;
         let spec = service::spec(request.spec).or_status()?;
+        let acceptance = Acceptance::of(accepts, &spec);
         let login = transport::current_login()?;
 
         let edited = self.edit(|draft| {
@@ -215,7 +222,7 @@ impl Control for ControlApi {
                 // The masked state, on which a rejected edit is replayed, has no users.
                 _ => service::update_as_deployer(draft, update, now)?,
             };
-            Ok((service::to_api(&updated), review.finish(draft)))
+            Ok((service::to_api(&updated), acceptance.check(&review, draft, &updated)?))
         });
         let (mut metadata, (service, consequences), extensions) = edited.await?.into_parts();
 

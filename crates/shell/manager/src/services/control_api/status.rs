@@ -25,6 +25,9 @@ pub fn error_status(error: ControlError) -> Status {
         ControlError::SplitsGroup(text) => {
             return Refusal::SplitsGroup.mark(Status::failed_precondition(text));
         }
+        ControlError::Harmful(text) => {
+            return Refusal::Harmful.mark(Status::failed_precondition(text));
+        }
         ControlError::Immutable(text) => {
             return Refusal::Immutable.mark(Status::invalid_argument(text));
         }
