@@ -156,7 +156,7 @@ impl Pipeline {
             "volumes": {"data": {"x-backup": backup}},
         });
         fs::write(self.path("compose.yaml"), file.to_string())?;
-        self.sh("ci compose up -d --pull never")?;
+        self.sh("ci compose up -d --pull never || ci compose up -d --pull never --accept")?;
         self.is_up = true;
         self.check_task()
     }
@@ -192,7 +192,11 @@ impl Pipeline {
                     ["to=disk", &format!("cron={CRON}"), &format!("keep={keep}"), "how=live"]
                         .map(|label| format!(",volume-label=swarm.volume.backup.{label}"));
                 let mount = format!("source=shop_data,target=/data{}", labels.concat());
-                self.sh(&format!("ci_docker service update -d --mount-add '{mount}' shop_db"))?;
+                let update = format!("ci_docker service update -d --mount-add '{mount}' shop_db");
+                self.sh(&format!(
+                    "said=$({update} 2>&1) || \
+                     {update} --label-add \"$(echo \"$said\" | grep -o 'swarmctl.accept=.*')\""
+                ))?;
             }
             "down-up" => self.sh("ci compose down").and_then(|_| self.up())?,
             _ => self.up()?,

@@ -159,8 +159,17 @@ impl Site {
         self.swarmctl(&line)
     }
 
-    /// Runs `swarmctl` in the current account's checkout, which gets the current file.
+    /// Runs `swarmctl` as a user who accepts every harm that a refusal names.
     pub(crate) fn swarmctl(&mut self, line: &str) -> Result<Output> {
+        let output = self.run_in_checkout(line)?;
+        if output.code == 1 && output.err.contains("add --accept") && !line.contains(" run ") {
+            return self.run_in_checkout(&format!("{line} --accept"));
+        }
+        Ok(output)
+    }
+
+    /// Runs `swarmctl` in the current account's checkout, which gets the current file.
+    fn run_in_checkout(&mut self, line: &str) -> Result<Output> {
         let home = self.homes.path().join(&self.account);
         let checkout = home.join("shop");
         fs::create_dir_all(&checkout)?;

@@ -71,13 +71,13 @@ fn only_a_new_service_with_data_gets_a_direct_address_and_a_host_name() -> Resul
     let edited =
         "db: {image: 'db:2', ports: ['5432:5432'], volumes: ['data:/data'], deploy: {QUICK}},
         web: {image: app, volumes: ['files:/files'], deploy: {QUICK}}";
-    shop.run(UP, edited)?;
+    shop.run(&format!("{UP} --accept"), edited)?;
     assert_eq!(shop.identity("db")?, "dnsrr shop-db-{{.Task.Slot}}");
     assert_eq!(shop.identity("web")?, "vip -");
 
     let explicit = "db: {image: 'db:2', hostname: main, volumes: ['data:/data'],
         deploy: {QUICK, endpoint_mode: vip}}";
-    shop.run(UP, explicit)?;
+    shop.run(&format!("{UP} --accept"), explicit)?;
     assert_eq!(shop.identity("db")?, "vip main");
     Ok(())
 }

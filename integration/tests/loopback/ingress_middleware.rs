@@ -44,7 +44,7 @@ fn a_protection_that_an_update_drops_stays_until_the_old_task_is_gone() -> Resul
         format!("--route-add=web.localhost:{new}"),
         "--route-add=web.localhost/marker,redirect=other.localhost",
     );
-    let update = ["service", "update", "-d", &open, marker, "--args=sleep 600", "web"];
+    let update = ["service", "update", "-d", "--accept", &open, marker, "--args=sleep 600", "web"];
     cluster.ctl_ok(0, &update)?;
     let marked = curl(&cluster, 0, "-i https://web.localhost:18443/marker");
     wait_printed(&cluster, &marked, "other.localhost")?;
@@ -53,7 +53,11 @@ fn a_protection_that_an_update_drops_stays_until_the_old_task_is_gone() -> Resul
 
     // Without new tasks, it ends at once.
     ctl(&cluster, "service rollback -q web")?.ok()?;
-    protect(&cluster, old, "compress")?.ok()?;
+    assert_has(
+        protect(&cluster, old, "compress")?.refused(1)?,
+        "no longer protected by basic-auth",
+    );
+    protect(&cluster, old, "compress --accept")?.ok()?;
     wait_printed(&cluster, &request(""), "for=127.")
 }
 

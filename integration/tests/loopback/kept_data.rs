@@ -65,9 +65,17 @@ fn data_that_stays_behind_is_named_until_the_user_accepts_that() -> Result<()> {
 
     let renamed = PROJECT.replace("data:/data", "other:/data");
     let left = "/data changes to volume shop_other; its data stays behind in volume shop_data";
-    assert_has(up(cluster, &renamed, "--dry-run")?, left);
+    let file = write(cluster, &renamed)?;
+    for line in [
+        format!("compose -f {file} up -d --pull never --dry-run"),
+        format!("compose -f {file} up -d --pull never"),
+        format!("stack deploy --resolve-image never -c {file} shop"),
+    ] {
+        assert_has(ctl(cluster, &line)?.refused(1)?, left);
+    }
+    assert_has(up(cluster, &renamed, "--dry-run --accept")?, left);
     assert!(!alerts(cluster)?.contains("volume-unmounted"));
-    assert_has(up(cluster, &renamed, "")?, left);
+    assert_has(up(cluster, &renamed, "--accept")?, left);
     assert_has(ctl(cluster, "compose -p shop history 2")?.ok()?, left);
     assert_has(alerts(cluster)?, "volume-unmounted");
 
@@ -81,7 +89,8 @@ fn data_that_stays_behind_is_named_until_the_user_accepts_that() -> Result<()> {
         "service update --rollback --dry-run shop_db",
         "service rollback shop_db",
     ] {
-        let said = printed(ctl(cluster, line)?)?;
+        assert_has(ctl(cluster, line)?.refused(1)?, "add --accept");
+        let said = printed(ctl(cluster, &format!("{line} --accept"))?)?;
         assert_eq!(said.matches("stays behind in volume shop_other").count(), 1, "{line}: {said}");
     }
 
@@ -129,8 +138,9 @@ fn the_docker_cli_keeps_what_it_cannot_express_and_swarmctl_can_end_it() -> Resu
     assert_eq!(after[2]["Source"], before[2]["Source"]);
 
     let update = ["service", "update", "-d", "--mount-add", "src=shop_data,dst=/data", "shop_db"];
+    assert_has(cluster.ctl(follower, &update)?.refused(1)?, "add --accept");
     assert_has(
-        printed(cluster.ctl(follower, &update)?)?,
+        printed(cluster.ctl(follower, &[&update[..], &["--accept"]].concat())?)?,
         "shop_data loses its limit of one writer",
     );
     Ok(())
@@ -149,7 +159,11 @@ fn a_refusal_names_the_kept_protection_and_the_label_that_ends_it() -> Result<()
         "docker service update -d shop_db --replicas 2 --mount-add src=shop_data,dst=/data";
     let label = "swarm.volume.exclusive=false";
     assert_has(docker.ok(&format!("! {update} 2>&1"))?, label);
-    let said = docker.ok(&format!("{update},volume-label={label} 2>&1"))?;
+
+    let update = format!("{update},volume-label={label}");
+    let refusal = docker.ok(&format!("! {update} --label-add swarmctl.accept=true 2>&1"))?;
+    let consent = refusal.split_whitespace().find(|word| word.starts_with("swarmctl.accept="));
+    let said = docker.ok(&format!("{update} --label-add {} 2>&1", consent.unwrap_or_default()))?;
     assert_has(said, "shop_data loses its limit of one writer");
     Ok(())
 }
@@ -191,7 +205,7 @@ fn an_upgrade_restarts_nothing() -> Result<()> {
         assert_has(up(cluster, &project, "")?, "unchanged service shop_db");
 
         let renamed = project.replace("data:/data", "other:/data");
-        assert_has(up(cluster, &renamed, "")?, "stays behind in volume shop_data");
+        assert_has(up(cluster, &renamed, "--accept")?, "stays behind in volume shop_data");
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ fn no_rollback_starts_a_second_writer_on_the_volume_of_a_member() -> Result<()> 
         .ok()?;
 
     // The update moves `old` to another volume, and waits for a node until its deadline is lowered.
-    let leave = "--mount-rm=/data --constraint-add=node.labels.missing==1";
+    let leave = "--accept --mount-rm=/data --constraint-add=node.labels.missing==1";
     ctl(&cluster, &format!("service update -d {leave} old"))?.ok()?;
     ctl(&cluster, &format!("{create} -d --name=db --members=true {data} db"))?.ok()?;
     ctl(&cluster, "service update -d --update-progress-deadline=1s old")?.ok()?;

@@ -159,7 +159,7 @@ fn an_undo_names_the_attempt_that_it_passes_over_and_cannot_be_repeated() -> Res
     let mut shop = Shop::new(1)?;
     shop.write_file("db:2", "app:2", "")?;
     shop.up()?.ok()?;
-    shop.compose("rollback")?.ok()?;
+    shop.compose("rollback --accept")?.ok()?;
 
     // The snapshot of this attempt lacks the application's volume.
     shop.write_file("db:3", "app:1", "")?;
@@ -182,7 +182,7 @@ fn an_undo_after_a_plain_rollback_returns_the_data_and_ends_the_alert() -> Resul
     let is_reported = || anyhow::Ok(shop.0.ctl(0, &["alert", "ls"])?.out.contains("earlier image"));
     shop.write_file("db:2", "app:1", "")?;
     shop.up()?.ok()?;
-    shop.compose("rollback")?.ok()?;
+    shop.compose("rollback --accept")?.ok()?;
     assert_eq!(shop.starts(0, "shop_data")?, "db:1 db:2 db:1");
     assert!(is_reported()?);
 

@@ -130,14 +130,16 @@ fn a_change_through_the_local_socket_has_the_same_author_as_a_release() -> Resul
 }
 
 #[test]
-fn a_deploy_names_the_running_value_that_it_empties() -> Result<()> {
+fn a_deploy_empties_a_running_value_only_if_that_is_accepted() -> Result<()> {
     let site = site()?;
     site.ok("root compose env set PASSWORD=a DB_PASSWORD=telltale; root compose up -d
         root compose env rm DB_PASSWORD")?;
 
     for flag in ["--dry-run", "-d"] {
-        let output = site.ok(&format!("root compose up {flag} 2>&1"))?;
         let warning = "shop_web loses the value of environment.URL, because DB_PASSWORD is not set";
+        site.refuses(&format!("root compose up {flag}"), warning)?;
+
+        let output = site.ok(&format!("root compose up --accept {flag} 2>&1"))?;
         assert!(output.contains(warning) && !output.contains("telltale"), "{output}");
     }
     Ok(())

@@ -397,7 +397,7 @@ fn files_outlive_a_new_parent_directory_and_a_rollback() -> Result<()> {
     shop.sees("shop_backup", "cat /backup/db/rows", "row\n")?;
     shop.sees("shop_db", "echo photo | tee /uploads/file", "photo\n")?;
 
-    shop.compose("rollback")?.ok()?;
+    shop.compose("rollback --accept")?.ok()?;
     shop.sees("shop_db", "cat /db/rows /uploads/file", "row\nphoto\n")?;
 
     shop.compose("down")?.ok()?;
