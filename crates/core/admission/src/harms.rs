@@ -14,7 +14,7 @@ use volume_claims::upgrades::image_of;
 use super::{Consequence, Data, Effect, ServiceChange, sentences};
 
 /// What the user has agreed to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub enum Consent<'a> {
     /// Every harm, as with `--accept`.
     All,
