@@ -30,6 +30,7 @@ enum Outcome {
     Stopped,
     NotStarted,
     Failed,
+    Unknown,
     DeadlineExceeded,
 }
 
@@ -56,6 +57,8 @@ impl Outcome {
             Self::Succeeded
         } else if any(&|task| task.status.err.starts_with(DEADLINE_EXCEEDED)) {
             Self::DeadlineExceeded
+        } else if any(&Task::has_unknown_outcome) && !any(&is_live) {
+            Self::Unknown
         } else if any(&|task| task.status.has_failed()) {
             Self::Failed
         } else if any(&|task| is_live(task) && is_late(task)) {
@@ -73,6 +76,9 @@ impl Outcome {
             Self::Stopped => Some("was stopped before it finished"),
             Self::NotStarted => Some("cannot start"),
             Self::Failed => Some("has failed"),
+            Self::Unknown => {
+                Some("was lost with its node, may have done its work, and is not repeated")
+            }
             Self::DeadlineExceeded => Some("has exceeded its deadline"),
         }
     }

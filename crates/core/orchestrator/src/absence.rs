@@ -17,7 +17,7 @@ use crate::service_view::ServiceView;
 use crate::slot::age;
 
 /// How long a job waits for its node. That outlasts a pause or a flapping link, and delays the next
-/// attempt on a dead machine by little.
+/// attempt or the next run on a dead machine by little.
 pub const JOB_ABSENCE_MAX: Duration = Duration::from_secs(60);
 
 /// How long a new leader waits for a node that was already down. The node may have returned while
@@ -139,14 +139,26 @@ impl ServiceView<'_> {
         self.lost_at(task).is_some_and(|at| at <= self.now)
     }
 
-    /// Returns the error of a task that has waited for its node in vain.
+    /// Whether a job's task may be doing its work on a node that is lost, and so gets no successor.
+    /// Once it is stopped, its error says the same to [`Task::has_unknown_outcome`].
+    pub(crate) fn may_run_unobserved(&self, task: &Task) -> bool {
+        task.needs_known_outcome()
+            && task.is_active()
+            && task.desired_state == TaskState::Complete
+            && self.is_lost(task)
+    }
+
+    /// Returns the error of a task that is given up with its node.
     pub(crate) fn loss_reason(&self, task: &Task) -> Option<String> {
-        if !self.has_waited_in_vain(task) {
+        let detail = if self.has_waited_in_vain(task) {
+            format!("was down for more than {} seconds", JOB_ABSENCE_MAX.as_secs())
+        } else if self.may_run_unobserved(task) && self.absence(task) == Some(Absence::Lost) {
+            "was drained or removed while it was down".to_owned()
+        } else {
             return None;
-        }
+        };
 
         let node = self.view.node_name(task.node_id?);
-        let seconds = JOB_ABSENCE_MAX.as_secs();
-        Some(format!("{LOST_WITH_NODE}{node}, which was down for more than {seconds} seconds"))
+        Some(format!("{LOST_WITH_NODE}{node}, which {detail}"))
     }
 }

@@ -81,6 +81,10 @@ pub(crate) fn may_restart_after_failure(task: &Task, slot: &Slot<'_>) -> bool {
 }
 
 fn allows_restart(task: &Task, slot: &Slot<'_>, has_exited: bool) -> bool {
+    if task.has_unknown_outcome() {
+        return false;
+    }
+
     let policy = restart_policy(&task.service_spec);
     let is_job = task.service_spec.mode.is_job();
     let condition = match policy.condition {

@@ -156,7 +156,13 @@ impl<'a> SlotReconciler<'a, '_> {
         let is_job = self.service_view.service.spec.mode.is_job();
         for task in self.slot.tasks().filter(|task| self.service_view.is_wanted(task)) {
             let has_completed = is_job && task.status.has_finished();
-            if !has_completed {
+            if has_completed {
+                continue;
+            }
+
+            if reason.is_empty() && self.service_view.may_run_unobserved(task) {
+                self.step.stop(task);
+            } else {
                 self.step.stop_because(task, &reason);
             }
         }
@@ -405,7 +411,7 @@ impl<'a> SlotReconciler<'a, '_> {
             return;
         };
         self.stop_all(earlier);
-        if !may_restart(last, self.slot) {
+        if !may_restart(last, self.slot) || self.service_view.may_run_unobserved(last) {
             return self.step.stop(last);
         }
 

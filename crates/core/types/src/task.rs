@@ -279,6 +279,22 @@ impl Task {
         self.desired_state <= TaskState::Complete && !self.status.state.is_terminal()
     }
 
+    /// Whether it belongs to a job that nobody has declared safe to repeat with a restart policy.
+    /// Such a job is retried only after an attempt that is known not to have succeeded.
+    pub fn needs_known_outcome(&self) -> bool {
+        self.service_spec.mode.is_job() && self.spec().restart.is_none()
+    }
+
+    /// Whether it is the last attempt of such a job, because it may have done its work unobserved.
+    pub fn has_unknown_outcome(&self) -> bool {
+        let is_unobserved = || {
+            self.status.is_lost_with_node()
+                || self.status.state == TaskState::Orphaned
+                || self.status.reason() == Some(TaskReason::Interrupted)
+        };
+        self.needs_known_outcome() && !self.status.has_finished() && is_unobserved()
+    }
+
     /// Whether it has an address on a LAN, which the cluster cannot take from its container.
     pub fn has_lan_address(&self) -> bool {
         self.networks.iter().any(|attached| {

@@ -390,7 +390,8 @@ fn ended_permanently(task: &Task, slot: &[&Arc<Task>]) -> bool {
 /// Whether a task that was lost with its node may not be replaced.
 fn lost_permanently(state: &State, task: &Task) -> bool {
     let policy = task.spec().restart.clone().unwrap_or_default();
-    is_lost(state, task) && policy.condition == RestartCondition::None
+    task.has_unknown_outcome()
+        || (is_lost(state, task) && policy.condition == RestartCondition::None)
 }
 
 /// Whether another service has a port of the routing mesh that this one asks for.

@@ -77,6 +77,27 @@ fn a_job_that_fails_in_any_way_is_a_problem_until_a_run_succeeds() {
 }
 
 #[test]
+fn a_run_with_an_unknown_outcome_is_a_problem() {
+    let mut job = scheduled("hangs", Concurrency::Forbid);
+    job.task.restart = None;
+    let mut shop = shop_with(job);
+    let runs = |state: &State| state.tasks().iter().any(|t| t.status.state == TaskState::Running);
+    shop.0.run_until(runs).unwrap();
+
+    let task = shop.0.state.tasks().iter().next().unwrap().clone();
+    let status = Box::new(types::TaskStatus {
+        state: TaskState::Shutdown,
+        stated_reason: Some(types::TaskReason::Interrupted),
+        ..task.status.clone()
+    });
+    shop.0.act(Action::Report { task: task.id, status }).unwrap();
+    shop.0.run(10 * SECOND).unwrap();
+
+    assert_eq!(shop.0.state.tasks().len(), 1);
+    assert_eq!(kinds(&shop), "job-failed");
+}
+
+#[test]
 fn a_run_that_was_missed_is_a_problem_and_a_new_schedule_is_not() {
     let mut job = scheduled("schema:1", Concurrency::Forbid);
     let mut shop = shop_with(job.clone());

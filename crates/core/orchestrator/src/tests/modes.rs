@@ -253,6 +253,33 @@ fn a_job_completes_exactly_as_often_as_asked_and_a_new_run_starts_over() {
 }
 
 #[test]
+fn a_job_without_a_restart_policy_is_not_repeated_however_its_node_is_lost() {
+    let losses: [fn(&mut Cluster); 3] =
+        [|_| {}, |c| c.set_availability(0, Availability::Drain), |c| c.remove_node(0)];
+    let replicated = ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 2 };
+
+    for mode in [replicated, ServiceMode::GlobalJob] {
+        for (number, lose) in losses.into_iter().enumerate() {
+            let mut c = Cluster::new(2, spec(mode));
+            c.set_history(0);
+            c.settle();
+            assert!(c.in_state(TaskState::Running).iter().any(|t| t.node_id == Some(c.nodes[0])));
+
+            c.set_node_state(0, NodeState::Down);
+            lose(&mut c);
+            c.run(120 * SECOND);
+            c.change_leader();
+            if number < 2 {
+                c.set_node_state(0, NodeState::Ready);
+                c.set_availability(0, Availability::Active);
+            }
+            c.run(120 * SECOND);
+            assert_eq!(c.created().len(), 2, "{mode:?}, loss {number}");
+        }
+    }
+}
+
+#[test]
 fn a_job_never_has_more_tasks_than_its_concurrency_and_reruns_those_of_lost_nodes() {
     let mut c = Cluster::new(2, job(4, 6));
     c.settle();

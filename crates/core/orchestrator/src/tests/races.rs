@@ -15,6 +15,13 @@ use crate::JOB_ABSENCE_MAX;
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// Returns a job that is repeated after the loss of its node.
+fn repeatable(mode: ServiceMode) -> ServiceSpec {
+    let mut job = spec(mode);
+    job.task.restart = Some(types::task::RestartPolicy::default());
+    job
+}
+
 #[test]
 fn step_dropped_by_irrelevant_change_is_replanned() {
     let mut c = Cluster::new(1, replicated(1));
@@ -104,7 +111,7 @@ fn a_task_on_a_node_that_comes_back_is_waited_for() {
 
 #[test]
 fn a_job_slot_that_completes_after_all_is_not_run_again() {
-    let mut c = Cluster::new(1, spec(ServiceMode::GlobalJob));
+    let mut c = Cluster::new(1, repeatable(ServiceMode::GlobalJob));
     let plan = c.plan();
     c.apply(plan.steps);
     let task = c.tasks()[0].clone();
@@ -154,7 +161,7 @@ fn slot_on_drained_node_is_in_flight_until_stop_is_applied() {
 #[test]
 fn job_slot_with_surplus_task_is_busy_until_stop_is_applied() {
     let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 3 };
-    let mut c = Cluster::new(2, spec(mode));
+    let mut c = Cluster::new(2, repeatable(mode));
     c.settle();
     let first = c.in_state(TaskState::Running)[0].clone();
     c.agents.set_behaviour("v1", Behaviour::Slow);

@@ -18,6 +18,7 @@ fn job(cron: &str, edit: impl FnOnce(&mut Schedule)) -> ServiceSpec {
     let mut schedule = Schedule::of(cron);
     edit(&mut schedule);
     spec.options.schedule = Some(schedule);
+    spec.task.restart = Some(types::task::RestartPolicy::default());
     spec
 }
 
@@ -44,6 +45,24 @@ fn by_run(c: &Cluster, state: TaskState) -> BTreeMap<u64, usize> {
 
 fn iteration(c: &Cluster) -> u64 {
     c.get().job_status.unwrap().iteration
+}
+
+#[test]
+fn a_run_with_an_unknown_outcome_is_not_repeated_and_the_next_one_takes_place() {
+    let mut spec = job("*/5 * * * *", |schedule| schedule.concurrency = Concurrency::Forbid);
+    spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    spec.task.restart = None;
+    let mut c = cluster(spec, Behaviour::Runs);
+    c.run(3 * MINUTE + 10 * SECOND);
+
+    let node = c.in_state(TaskState::Running)[0].node_id;
+    c.set_node_state(c.nodes.iter().position(|id| Some(*id) == node).unwrap(), NodeState::Down);
+    c.agents.set_behaviour("v1", Behaviour::Completes);
+    c.run(4 * MINUTE);
+    assert_eq!(c.created().len(), 1);
+
+    c.run(MINUTE);
+    assert_eq!(by_run(&c, TaskState::Complete), [(2, 1)].into());
 }
 
 #[test]
