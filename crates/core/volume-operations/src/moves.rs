@@ -14,6 +14,7 @@ use cluster_state::{Action, State};
 use types::one_off::OneOff;
 use types::operation::{Move, OperationKind, OperationOutcome, Phase};
 use types::{Availability, Claim, Meta, Node, NodeId, Operation, OperationId, Refusal, Task};
+use volume_claims::databases::is_database;
 use volume_claims::{Data, Group, next_generation, single_namespace};
 
 use crate::architectures::warning_between;
@@ -288,7 +289,8 @@ pub(crate) fn unmet_constraint<'a>(task: &'a Task, node: &Node) -> Option<&'a St
         .find(|text| !constraint::check_all(std::slice::from_ref(*text), node))
 }
 
-/// Returns the least loaded node that can take a move, if possible of the same architecture.
+/// Returns the least loaded node that can take a move, if possible of the same architecture. A
+/// database goes to another architecture only if the user names the node.
 fn choose_destination(view: &State, moved: &Move, avoided: &BTreeSet<NodeId>) -> Result<NodeId> {
     let mut candidates: Vec<_> = view
         .nodes()
@@ -302,9 +304,21 @@ fn choose_destination(view: &State, moved: &Move, avoided: &BTreeSet<NodeId>) ->
         (!node.accepts_tasks(), changes_architecture, claims, tasks)
     });
 
+    let has_database = tasks_using(view, &moved.claims).any(|task| is_database(&task.service_spec));
     let mut first_cause = None;
     for node in candidates {
         match check_destination(view, moved, node.id) {
+            Ok(()) if has_database && warning_between(view, moved.from, node.id).is_some() => {
+                let name = view.node_name(node.id);
+                return Err(Refusal::new(
+                    format!(
+                        "node {name} has another architecture, on which a database may misread \
+                         its files"
+                    ),
+                    "add a node with the architecture of the data, or name the destination and \
+                     then rebuild the indexes",
+                ));
+            }
             Ok(()) => return Ok(node.id),
             Err(refusal) => first_cause = first_cause.or(Some(refusal.cause)),
         }

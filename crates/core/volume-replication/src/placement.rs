@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use cluster_state::State;
 use types::replication::{GroupPhase, GroupSpec, MemberStage, ReplicationGroup};
 use types::{Availability, Node, NodeId};
+use volume_claims::databases::is_database;
 use volume_claims::{FIRST_COPY, Group, ImageData};
 
 use crate::{Refusal, growth};
@@ -47,7 +48,11 @@ impl Need {
             ));
         }
 
-        // Nobody is there to read a warning at a failover, and a database may misread its files.
+        self.other_architecture(view, node)
+    }
+
+    /// Nobody is there to read a warning at a failover, and a database may misread its files.
+    fn other_architecture(self, view: &State, node: NodeId) -> Option<String> {
         let architecture = |id| view.nodes().get(id)?.architecture();
         let (own, other) = (architecture(node)?, architecture(self.primary?)?);
         (own != other)
@@ -140,9 +145,12 @@ pub(crate) fn choose_node(
         (!node.accepts_tasks(), changes_architecture, copies.count(), tasks.count())
     });
 
+    let has_database = colocated.tasks.iter().any(|task| is_database(&task.service_spec));
     let mut reasons = Vec::new();
     for node in ranked {
-        match rejects_copy(view, colocated, node, need) {
+        let of_architecture =
+            if has_database { need.other_architecture(view, node.id) } else { None };
+        match rejects_copy(view, colocated, node, need).or(of_architecture) {
             None => return Ok(node.id),
             Some(reason) => reasons.push(format!("node {}: {reason}", view.node_name(node.id))),
         }

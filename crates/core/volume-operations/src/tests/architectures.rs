@@ -35,6 +35,22 @@ fn a_move_prefers_the_same_architecture_and_warns_of_another() {
 }
 
 #[test]
+fn a_database_moves_to_another_architecture_only_if_the_node_is_named() {
+    for (image, to, moves) in
+        [("app", None, true), ("postgres:17", None, false), ("postgres:17", Some(node(1)), true)]
+    {
+        let mut world = mixed_world();
+        world.set(3, NodeState::Down);
+        let mut service = Service::clone(world.state.services().get(ServiceId::MIN).unwrap());
+        Arc::make_mut(&mut service.spec).task.container_mut().unwrap().image = image.to_owned();
+        world.write(vec![Action::Update(service.into())]);
+
+        let request = MoveRequest { volume: "data".to_owned(), to, ..<_>::default() };
+        assert_eq!(start_move(&world.state, OperationId::MIN, &request).is_ok(), moves, "{image}");
+    }
+}
+
+#[test]
 fn a_recovery_prefers_the_same_architecture_and_warns_of_another() {
     let mut world = mixed_world();
     world.set(2, NodeState::Down);

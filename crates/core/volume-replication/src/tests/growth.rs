@@ -186,4 +186,9 @@ fn both_copies_of_a_group_that_grows_have_one_architecture() {
     assert_has(&obstacle(&mut world), "its architecture is amd64, and that of the data is arm64");
     world.deploy(database("1G"));
     assert_eq!(creation_obstacle(&world.state, "data"), None, "a volume with a size may differ");
+
+    let mut postgres = database("1G");
+    postgres.task.container_mut().unwrap().image = "postgres:17".to_owned();
+    world.deploy(postgres);
+    assert_has(&creation_obstacle(&world.state, "data").unwrap().cause, "its architecture is");
 }
