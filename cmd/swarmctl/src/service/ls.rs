@@ -94,7 +94,7 @@ impl ServiceRow {
     fn of(service: &Service, no_trunc: bool, now: Timestamp) -> Self {
         let spec = service.spec.as_ref();
         let ports: Vec<_> =
-            service.endpoint.iter().flat_map(|endpoint| &endpoint.ports).map(port::shown).collect();
+            port::of_service(service).iter().map(port::shown).collect();
         let labels: Vec<_> = spec
             .iter()
             .flat_map(|spec| options::read(spec).1)

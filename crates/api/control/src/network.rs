@@ -3,6 +3,7 @@
 pub mod attachment;
 pub(crate) mod closed_ports;
 pub mod data_path;
+pub(crate) mod port_notes;
 
 use std::sync::Arc;
 

@@ -165,7 +165,7 @@ fn service_summary(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> p
         .attachments()
         .iter()
         .filter_map(|attachment| state.attached_network(&attachment.target));
-    let ports = service.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let ports = overlay::reach::effective_ports(service);
     let run = service.job_status.map(|job| job.iteration);
     let is_of_run = |task: &&&Task| run.is_some() && task.job_iteration == run;
     let schedule = spec
@@ -201,7 +201,7 @@ fn service_summary(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> p
         can_promote: spec.options.canary > 0 && orchestrator::promote(&mut service.clone()),
         canary_waits: service.is_canary_held(),
         can_roll_back: super::history::has_rollback_target(state, service),
-        ports: ports.map(Into::into).collect(),
+        ports: ports.iter().map(Into::into).collect(),
         networks: networks.map(|n| n.spec.annotations.name.clone()).collect(),
     }
 }

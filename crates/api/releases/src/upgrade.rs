@@ -134,6 +134,7 @@ fn shares_data_with_failed_twin(state: &State, release: &Release, service: &Serv
 pub(super) fn reachable_as_before(upgraded: &ServiceSpec, before: &ServiceSpec) -> ServiceSpec {
     let mut spec = upgraded.clone();
     spec.endpoint.clone_from(&before.endpoint);
+    restore_labels(types::port_set::LABEL_PREFIX, &mut spec.annotations.labels, &before.annotations.labels);
 
     // Autoscaling and the rollback on errors count the requests of the routes.
     if spec.options.routes != before.options.routes {
@@ -141,9 +142,9 @@ pub(super) fn reachable_as_before(upgraded: &ServiceSpec, before: &ServiceSpec) 
         spec.options.autoscale = before.options.autoscale;
         spec.options.error_margin = before.options.error_margin;
     }
-    restore_route_labels(&mut spec.annotations.labels, &before.annotations.labels);
+    restore_labels(TRAEFIK_PREFIX, &mut spec.annotations.labels, &before.annotations.labels);
     if let (Some(container), Some(old)) = (spec.task.container_mut(), before.task.container()) {
-        restore_route_labels(&mut container.labels, &old.labels);
+        restore_labels(TRAEFIK_PREFIX, &mut container.labels, &old.labels);
     }
 
     // The new networks and aliases stay, because the new container may need them.
@@ -162,9 +163,9 @@ pub(super) fn reachable_as_before(upgraded: &ServiceSpec, before: &ServiceSpec) 
     spec
 }
 
-fn restore_route_labels(labels: &mut types::Labels, before: &types::Labels) {
-    labels.retain(|key, _| !key.starts_with(TRAEFIK_PREFIX));
-    labels.extend(before.clone().into_iter().filter(|(key, _)| key.starts_with(TRAEFIK_PREFIX)));
+fn restore_labels(prefix: &str, labels: &mut types::Labels, before: &types::Labels) {
+    labels.retain(|key, _| !key.starts_with(prefix));
+    labels.extend(before.clone().into_iter().filter(|(key, _)| key.starts_with(prefix)));
 }
 
 #[cfg(test)]

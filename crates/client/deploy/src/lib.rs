@@ -25,6 +25,7 @@ mod order;
 mod places;
 mod plan;
 pub mod platforms;
+mod port_defaults;
 mod preserve;
 pub mod pulls;
 pub mod release;

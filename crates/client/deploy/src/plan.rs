@@ -328,6 +328,7 @@ impl Plan {
             self.find_replaced();
         }
 
+        crate::port_defaults::remove_below_level(client, &mut self.stack).await?;
         self.put_in_sequence();
         self.label_awaited_logins();
         self.images = self.pin_images(client).await?;

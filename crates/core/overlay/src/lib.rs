@@ -7,6 +7,7 @@
 //! This crate does no I/O. `allocator` assigns the addresses, and `dataplane` programs the kernel.
 
 mod data_path;
+mod default_ports;
 mod diff;
 mod directory;
 mod dns;
@@ -16,6 +17,7 @@ mod engine_names;
 mod last_endpoints;
 mod mesh;
 mod node_networks;
+pub mod reach;
 mod registry;
 mod replication_link;
 mod reserved;

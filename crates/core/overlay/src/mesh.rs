@@ -12,6 +12,7 @@ use types::service::{Endpoint, PortConfig, PublishMode};
 use types::{Network, NetworkId, Node, NodeId, NodeState, Task, TaskId};
 
 use crate::data_path::{answers_probes, host_of, serves};
+use crate::default_ports::{self, ScopedEndpoint};
 use crate::diff::{differences, put};
 use crate::last_endpoints::LastEndpoints;
 
@@ -101,7 +102,12 @@ impl Backend {
         let scope = port.scope()?;
         let matching = self.matching.get(&port.name);
         let is_here = scope.constraints.is_empty() || matching.is_some_and(|m| m.contains(&node));
-        is_here.then_some(scope.bind)
+        if is_here {
+            return Some(scope.bind);
+        }
+
+        let addresses = default_ports::addresses_elsewhere(&scope);
+        (!addresses.is_empty()).then_some(Bind::Addresses(addresses))
     }
 
     /// Describes a task, if it is active and has ingress ports.
@@ -112,27 +118,31 @@ impl Backend {
         }
         let node = task.node_id?;
 
+        let ScopedEndpoint { endpoint, mut matching } = default_ports::apply(view, task, endpoint);
+
         // A range of ports shares one name.
-        let scoped: BTreeMap<_, _> = ingress_ports(endpoint)
-            .filter(|port| port.is_scoped())
-            .map(|port| (&port.name, port))
-            .collect();
-        let matching = |port: &PortConfig| Some((port.name.clone(), matching(port, view)?));
+        for port in ingress_ports(&endpoint).filter(|port| port.is_scoped()) {
+            if !matching.contains_key(&port.name)
+                && let Some(nodes) = matching_nodes(port, view)
+            {
+                matching.insert(port.name.clone(), nodes);
+            }
+        }
 
         let record = view.nodes().get(node);
         let is_last = last_endpoints.contains(task) && record.is_some_and(|n| !n.blocks_mesh());
         Some(Self {
             node,
-            endpoint: endpoint.clone(),
+            endpoint,
             serves: is_last || (is_reachable(record) && serves(task)),
             has_ipv6: task.has_external_ipv6(),
-            matching: scoped.into_values().filter_map(matching).collect(),
+            matching,
         })
     }
 }
 
 /// The nodes that match the constraints of a port; `None` if it has none.
-fn matching(port: &PortConfig, view: &State) -> Option<BTreeSet<NodeId>> {
+fn matching_nodes(port: &PortConfig, view: &State) -> Option<BTreeSet<NodeId>> {
     let constraints = constraint::parse_all(&port.scope()?.constraints).ok()?;
     constraints.first()?;
     let matches = |node: &Node| constraints.iter().all(|c| constraint::matches(c, node));

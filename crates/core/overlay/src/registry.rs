@@ -1,5 +1,6 @@
 //! The managers' index of all network endpoints, derived from the cluster state.
 
+use std::iter;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ use crate::encryption::{Encryption, Peer, TunnelUsers};
 use crate::engine_names::SHORT_ID_LEN;
 use crate::last_endpoints::LastEndpoints;
 use crate::mesh::{Backend, Mesh, MeshNode, MeshUpdate, is_reachable};
+use crate::reach::{data_nodes_of_task, has_defaults};
 use crate::replication_link::has_copies;
 use crate::reserved::Reservations;
 use crate::senders::Senders;
@@ -32,7 +34,7 @@ pub struct Registry {
     pub(crate) networks_of: OrdMap<NodeId, OrdSet<NetworkId>>,
     pub(crate) vxlan_port: u16,
     pub(crate) mesh: Option<Mesh>,
-    /// The backends whose ports have node constraints. Any node change may affect them.
+    /// The backends whose ports are open on some nodes only. Any node change may affect them.
     constrained: OrdSet<TaskId>,
     last_endpoints: LastEndpoints,
     pub(crate) reserved: Reservations,
@@ -197,39 +199,23 @@ impl Registry {
         let Some(mesh) = &mut self.mesh else {
             return false;
         };
-        let backend = |task: &Task| Backend::of(task, view, &self.last_endpoints);
-        match change {
-            Change::Task(diff) => {
-                let id = diff.latest().id;
-                let backend = diff.new.as_deref().and_then(backend);
-                if backend.as_ref().is_some_and(|backend| !backend.matching.is_empty()) {
-                    self.constrained.insert(id);
-                } else {
-                    self.constrained.remove(&id);
-                }
-                put(&mut mesh.backends, id, backend)
-            }
-            Change::Node(diff) => {
-                let node = diff.latest().id;
-                let mesh_node =
-                    diff.new.as_ref().and_then(|node| MeshNode::of(node, mesh.network.id));
-                let mut changed = put(&mut mesh.nodes, node, mesh_node);
-
-                // Which tasks of a node serve depends on why it is unreachable.
-                if !is_reachable(diff.old.as_ref()) || !is_reachable(diff.new.as_ref()) {
-                    for task in view.tasks().on_node(node) {
-                        changed |= put(&mut mesh.backends, task.id, backend(task));
-                    }
-                }
-
-                // The node may now match the constraints of other ports.
-                for task in self.constrained.iter().filter_map(|id| view.tasks().get(*id)) {
-                    changed |= put(&mut mesh.backends, task.id, backend(task));
-                }
-                changed
-            }
-            _ => false,
+        let mut changed = false;
+        if let Change::Node(diff) = change {
+            let mesh_node = diff.new.as_ref().and_then(|node| MeshNode::of(node, mesh.network.id));
+            changed = put(&mut mesh.nodes, diff.latest().id, mesh_node);
         }
+
+        for id in affected_backends(change, view, &self.constrained) {
+            let task = view.tasks().get(id);
+            let backend = task.and_then(|task| Backend::of(task, view, &self.last_endpoints));
+            if backend.as_ref().is_some_and(|backend| !backend.matching.is_empty()) {
+                self.constrained.insert(id);
+            } else {
+                self.constrained.remove(&id);
+            }
+            changed |= put(&mut mesh.backends, id, backend);
+        }
+        changed
     }
 
     fn observe_networks(&mut self, change: &Change, view: &State) -> bool {
@@ -515,6 +501,55 @@ impl PartialEq for Member {
             && self.serves() == other.serves()
             && self.is_fallback() == other.is_fallback()
             && Attachment::of(&self.task) == Attachment::of(&other.task)
+    }
+}
+
+/// Returns the tasks whose backends a change may alter. `constrained` has those whose ports are
+/// open on some nodes only.
+fn affected_backends(change: &Change, view: &State, constrained: &OrdSet<TaskId>) -> Vec<TaskId> {
+    let stored = || constrained.iter().filter_map(|id| view.tasks().get(*id));
+    match change {
+        Change::Task(diff) => {
+            let task = diff.latest();
+            let mut affected = vec![task.id];
+
+            // A port is open where the data of all tasks of its service is.
+            if let Some(service) = task.service_id.and_then(|id| view.services().get(id))
+                && has_defaults(&service.spec)
+                && iter::once(&service.spec)
+                    .chain(&service.previous_spec)
+                    .any(|spec| volume_claims::may_have_claims(spec))
+            {
+                let siblings = view.tasks().of_service(service.id);
+                let pinned = siblings.filter(|other| !data_nodes_of_task(view, other).is_empty());
+                affected.extend(pinned.map(|other| other.id));
+            }
+            affected
+        }
+        Change::Service(diff) => {
+            // The tasks of a removed service keep their ports as they are until they stop.
+            let Some(new) = &diff.new else { return Vec::new() };
+            let old_specs = diff.old.iter().flat_map(|old| iter::once(&old.spec).chain(&old.previous_spec));
+            if !old_specs.chain([&new.spec]).any(|spec| has_defaults(spec)) {
+                return Vec::new();
+            }
+            view.tasks().of_service(new.id).map(|task| task.id).collect()
+        }
+        Change::Node(diff) => {
+            // The node may now match the constraints of other ports.
+            let mut affected: Vec<_> = constrained.iter().copied().collect();
+
+            // Which tasks of a node serve depends on why it is unreachable.
+            if !is_reachable(diff.old.as_ref()) || !is_reachable(diff.new.as_ref()) {
+                affected.extend(view.tasks().on_node(diff.latest().id).map(|task| task.id));
+            }
+            affected
+        }
+        Change::Ingress(_) | Change::Cluster(_) => constrained.iter().copied().collect(),
+        Change::Claim(_) | Change::Inventory(_) | Change::ReplicationGroup(_) => {
+            stored().filter(|task| volume_claims::needs_review(task)).map(|task| task.id).collect()
+        }
+        _ => Vec::new(),
     }
 }
 

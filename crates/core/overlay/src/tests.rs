@@ -1,5 +1,6 @@
 //! Tests of network updates and DNS resolution.
 
+mod default_ports;
 mod silent_peers;
 
 use std::net::Ipv4Addr;

@@ -6,6 +6,7 @@
 use std::net::IpAddr;
 
 use crate::node::{EngineDescription, Node};
+use crate::port_set::PortSet;
 use crate::{Labels, NodeId, Subnet};
 
 /// The maximum number of images that a node reports. Every manager stores them for every node.
@@ -59,6 +60,9 @@ pub enum EngineLabel {
     SilentPeers,
     /// Present on nodes that can drop the VXLAN packets of machines outside the cluster.
     FiltersSenders,
+    /// The ports that the machine's ufw or firewalld admits from everywhere, or `none`. It is
+    /// absent unless one of them is active.
+    AdmittedPorts,
     /// Present if the engine ignores the memory limits of containers.
     IgnoresMemoryLimits,
     /// The node's current network problem and how to fix it.
@@ -115,6 +119,7 @@ impl EngineLabel {
             Self::AnswersProbes => "swarm.network-probes",
             Self::SilentPeers => "swarm.silent-peers",
             Self::FiltersSenders => "swarm.sender-filter",
+            Self::AdmittedPorts => "swarm.admitted-ports",
             Self::IgnoresMemoryLimits => "swarm.no-memory-limits",
             Self::NetworkProblem => "swarm.network-trouble",
             Self::ExecutorProblem => "swarm.executor-trouble",
@@ -205,6 +210,11 @@ impl<'a> NodeConditions<'a> {
     /// See [`EngineLabel::FiltersSenders`].
     pub fn filters_senders(self) -> bool {
         self.get(EngineLabel::FiltersSenders).is_some()
+    }
+
+    /// See [`EngineLabel::AdmittedPorts`].
+    pub fn admitted_ports(self) -> Option<PortSet> {
+        self.get(EngineLabel::AdmittedPorts).map(PortSet::read)
     }
 
     /// See [`EngineLabel::IgnoresMemoryLimits`].

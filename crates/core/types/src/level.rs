@@ -16,6 +16,9 @@ pub const PROVEN_COPIES: u32 = 8;
 /// Join tokens expire.
 pub const EXPIRING_TOKENS: u32 = 8;
 
+/// The leader decides where the ports are open that a compose file leaves to the defaults.
+pub const PORT_DEFAULTS: u32 = 8;
+
 /// The cluster label that holds the [`LevelPolicy`].
 pub const POLICY_LABEL: &str = "swarmd.feature-level";
 

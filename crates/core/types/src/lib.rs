@@ -47,6 +47,7 @@ pub mod one_off;
 pub mod options;
 pub mod pinned_tag;
 pub mod port_scope;
+pub mod port_set;
 pub mod previous;
 pub mod project_settings;
 pub mod quorum;

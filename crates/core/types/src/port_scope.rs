@@ -27,6 +27,8 @@ pub enum Bind {
     Address(IpAddr),
     /// One interface. Connections from the node itself are also accepted.
     Interface(String),
+    /// Several addresses. Only the leader's defaults bind a port like this, and no spec can.
+    Addresses(Vec<IpAddr>),
 }
 
 /// Where a port is open.
@@ -91,6 +93,10 @@ impl fmt::Display for Bind {
             Self::Address(IpAddr::V4(address)) => write!(f, "{address}"),
             Self::Address(IpAddr::V6(address)) => write!(f, "[{address}]"),
             Self::Interface(name) => f.write_str(name),
+            Self::Addresses(addresses) => {
+                let texts: Vec<_> = addresses.iter().map(IpAddr::to_string).collect();
+                f.write_str(&texts.join(","))
+            }
         }
     }
 }

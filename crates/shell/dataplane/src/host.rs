@@ -73,8 +73,13 @@ pub fn interface_mtu(name: &str) -> Option<u16> {
 
 /// The MTU of the interface of the default IPv4 route.
 pub fn outbound_mtu() -> Option<u16> {
+    interface_mtu(&outbound_interface()?)
+}
+
+/// The interface of the default IPv4 route.
+pub(crate) fn outbound_interface() -> Option<String> {
     let table = fs::read_to_string("/proc/net/route").ok()?;
-    interface_mtu(default_interface(&table)?)
+    default_interface(&table).map(str::to_owned)
 }
 
 /// Returns the interface of the first default route, which is the one with the lowest metric.

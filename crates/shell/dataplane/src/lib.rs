@@ -34,6 +34,7 @@
 //! The kernel state outlives the process. Tasks keep communicating, and the next process adopts it.
 //! See `design/networks.md`.
 
+mod admitted_ports;
 mod changes;
 mod conntrack;
 mod diagnosis;

@@ -35,6 +35,7 @@ use types::{
     Capability, Driver, EngineLabel, Meta, Network, NetworkId, NetworkSpec, NodeId, TaskId,
 };
 
+use crate::admitted_ports::AdmittedPorts;
 use crate::changes::ChangeWatch;
 use crate::firewall::{self, Firewall};
 use crate::mesh::{self, DesiredMesh, Gateway};
@@ -157,6 +158,7 @@ pub struct Plane {
     /// The latest value of `running` that was given to the kernel.
     applied_processes: watch::Receiver<Running>,
     problems: Problems,
+    admitted_ports: AdmittedPorts,
     silence: Silence,
     wireguard: Arc<wireguard::Status>,
     /// Ends the tasks that change the kernel, each after its present step.
@@ -213,6 +215,8 @@ impl Plane {
             applied_processes: processes_tx,
         };
         let reconciler = Reconciler::new(channels, problems.clone());
+        let admitted_ports = reconciler.admitted_ports.clone();
+        admitted_ports.refresh().await;
         let prober = workers.spawn(probe_peers(
             desired_rx,
             reconciler.sender_filter.challenge(),
@@ -230,6 +234,7 @@ impl Plane {
             running,
             applied_processes,
             problems,
+            admitted_ports,
             silence,
             wireguard,
             stop,
@@ -256,6 +261,10 @@ impl Plane {
         }
         EngineLabel::AnswersProbes.set(&mut engine.labels, "1");
         EngineLabel::FiltersSenders.set(&mut engine.labels, "1");
+        if let Some(ports) = self.admitted_ports.get() {
+            let text = if ports.is_empty() { "none".to_owned() } else { ports.to_string() };
+            EngineLabel::AdmittedPorts.set(&mut engine.labels, text);
+        }
 
         let silent: Vec<_> =
             self.silence.lasting().iter().take(SILENT_PEERS_MAX).map(NodeId::to_string).collect();
@@ -483,6 +492,7 @@ struct Reconciler {
     uplinks: Uplinks,
     link: Link,
     firewall: Firewall,
+    admitted_ports: AdmittedPorts,
     sender_filter: SenderFilter,
     changes: ChangeWatch,
     /// Whether the obsolete networks of an earlier process are gone.
@@ -499,6 +509,7 @@ impl Reconciler {
             uplinks: Uplinks::default(),
             link: Link::default(),
             firewall: Firewall::default(),
+            admitted_ports: AdmittedPorts::default(),
             sender_filter: SenderFilter::default(),
             changes: ChangeWatch::routing().with_firewall(),
             are_leftovers_removed: false,
@@ -693,6 +704,7 @@ impl Reconciler {
 
         self.gateway.check().await;
         self.sender_filter.check().await;
+        self.admitted_ports.refresh().await;
         self.uplinks.invalidate();
         self.link.invalidate();
         self.firewall =

@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use overlay::{Backend, Mesh, NodeNetworks};
-use types::Subnet;
+use overlay::{Mesh, NodeNetworks};
 use types::conditions::GatewayBridge;
+use types::port_scope::Bind;
 use types::service::Protocol;
+use types::{NodeId, Subnet};
 
 use crate::host::{self, is_local_resolver};
 
@@ -99,7 +100,8 @@ pub(crate) fn route_conflict(attached: &NodeNetworks) -> Option<String> {
 /// Describes a published port that shadows a listener on the host.
 pub(crate) fn port_conflict(attached: &NodeNetworks) -> Option<String> {
     let mesh = attached.mesh.as_ref()?;
-    let port = shadowed_port(mesh, Protocol::Tcp).or_else(|| shadowed_port(mesh, Protocol::Udp))?;
+    let shadowed = |protocol| shadowed_port(mesh, attached.node, protocol);
+    let port = shadowed(Protocol::Tcp).or_else(|| shadowed(Protocol::Udp))?;
     Some(format!(
         "published port {port} takes the connections of a program that listens there on the \
          machine; publish another port, or stop that program"
@@ -107,12 +109,14 @@ pub(crate) fn port_conflict(attached: &NodeNetworks) -> Option<String> {
 }
 
 /// Names the lowest port that is published on all addresses, and at which a program listens.
-fn shadowed_port(mesh: &Mesh, protocol: Protocol) -> Option<String> {
+fn shadowed_port(mesh: &Mesh, node: NodeId, protocol: Protocol) -> Option<String> {
     let published: BTreeSet<_> = mesh
         .backends
         .values()
-        .flat_map(Backend::ports)
-        .filter(|port| port.protocol == protocol && !port.is_on_localhost() && !port.is_scoped())
+        .flat_map(|backend| {
+            backend.ports().filter(move |port| backend.bind(port, node) == Some(Bind::Any))
+        })
+        .filter(|port| port.protocol == protocol)
         .map(|port| port.published_port)
         .collect();
     if published.is_empty() {

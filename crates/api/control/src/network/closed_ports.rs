@@ -53,7 +53,7 @@ fn has_ipv6(state: &State, spec: &ServiceSpec) -> bool {
 fn can_bind(node: &Node, bind: &Bind) -> bool {
     let links = node.data_path.links.as_deref();
     match bind {
-        Bind::Any => true,
+        Bind::Any | Bind::Addresses(_) => true,
         Bind::Address(address) if address.is_loopback() => true,
         Bind::Address(address) => links.is_some_and(|links| links.addresses.contains(address)),
         Bind::Interface(name) => links.is_some_and(|links| links.interfaces.contains(name)),

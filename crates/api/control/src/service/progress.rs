@@ -161,6 +161,7 @@ fn message(summary: &Summary<'_>, rows_max: usize) -> pb::ServiceProgress {
         failure: failure_message(service, phase, summary),
         blocked_by: summary.blocked_by(),
         wait_limit: summary.wait_limit(),
+        port_notes: crate::network::port_notes::of(state, service),
         tasks_desired: summary.desired,
         tasks_running: tally.running,
         tasks_completed: tally.completed,

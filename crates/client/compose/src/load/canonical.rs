@@ -127,7 +127,7 @@ fn ports(field: &Field<'_>) -> Result<Value> {
     let mut ports = Vec::new();
     for port in field.items() {
         if port.value.is_object() {
-            let mut long = json!({"mode": "ingress", "protocol": "tcp"});
+            let mut long = json!({"protocol": "tcp"});
             for (key, value) in port.map()?.iter().filter(|(_, value)| !value.is_empty()) {
                 long[*key] = match *key {
                     "target" => {

@@ -97,7 +97,7 @@ pub(super) fn ports(field: &Field<'_>) -> Result<Vec<Value>> {
     }
 
     let entry = |(offset, target): (usize, u16)| {
-        let mut long = json!({"mode": "ingress"});
+        let mut long = json!({});
         if !address.is_empty() {
             long["host_ip"] = address.into();
         }

@@ -141,7 +141,7 @@ const KEYS: &[Key] = &[
     compose("pid", run::setting, "`host` needs `--allow host-namespaces`; not `service:`"),
     both("pids_limit", deploy::pids, ""),
     compose("platform", deploy::platform, "chooses nodes of that platform; nothing is emulated"),
-    both("ports", ports::publish, "on every node; see [Ports](#ports)"),
+    both("ports", ports::publish, "see [Ports](#ports)"),
     refused("post_start", HOOK_HINT),
     refused("pre_start", HOOK_HINT),
     refused("pre_stop", HOOK_HINT),

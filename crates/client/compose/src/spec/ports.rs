@@ -4,6 +4,9 @@ use std::collections::HashSet;
 
 use docker_cli::flags::lists::List;
 use docker_cli::parse::port;
+use types::port_scope::{Bind, PortScope};
+use types::port_set::{PortSet, WITHOUT_ADDRESS_LABEL, WITHOUT_MODE_LABEL};
+use types::service::{PortConfig, PublishMode};
 
 use super::service::Builder;
 use crate::error::Result;
@@ -17,16 +20,58 @@ pub(super) fn publish(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()
         return Ok(());
     }
     let mut known = HashSet::new();
+    let mut defaults = Defaults::default();
     for item in value.items() {
         let text =
             if item.value.is_object() { long(builder, &item)? } else { short(builder, &item)? };
-        port::publish(&text).or_else(|why| item.fail(why))?;
+        for sent in port::publish(&text).or_else(|why| item.fail(why))? {
+            defaults.add(&item, &PortConfig::try_from(sent).or_else(|why| item.fail(why))?);
+        }
+
         // Skip duplicates, which arise when a file publishes a port on both 0.0.0.0 and [::].
         if known.insert(text.clone()) || !builder.context.is_compose() {
             builder.add(List::Publish, [text]);
         }
     }
+
+    if builder.context.is_compose() {
+        builder.add(List::Label, defaults.labels());
+    }
     Ok(())
+}
+
+/// The ports for which the file leaves it to the leader where they are open.
+#[derive(Default)]
+struct Defaults {
+    without_address: Vec<PortConfig>,
+    without_mode: Vec<PortConfig>,
+}
+
+impl Defaults {
+    /// `item` is the port's entry, which has the long syntax under `compose up`.
+    fn add(&mut self, item: &Field<'_>, port: &PortConfig) {
+        let PortScope { bind, constraints } = port.scope().unwrap_or_default();
+        if bind != Bind::Any || port.publish_mode == PublishMode::Host {
+            return;
+        }
+
+        if item.value["host_ip"].is_null() {
+            self.without_address.push(port.clone());
+        }
+        if item.value["mode"].is_null() && constraints.is_empty() {
+            self.without_mode.push(port.clone());
+        }
+    }
+
+    fn labels(self) -> Vec<String> {
+        let lists =
+            [(WITHOUT_ADDRESS_LABEL, self.without_address), (WITHOUT_MODE_LABEL, self.without_mode)];
+        let label = |(key, ports): (&str, Vec<PortConfig>)| {
+            let set: PortSet = ports.iter().map(|port| (port.protocol, port.published_port)).collect();
+            (!set.is_empty()).then(|| format!("{key}={set}"))
+        };
+        lists.into_iter().filter_map(label).collect()
+    }
 }
 
 /// Returns whether the address restricts the port, and records an unusable one as unsupported.

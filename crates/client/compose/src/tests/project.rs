@@ -59,6 +59,28 @@ fn devices_and_gpus_are_read_in_each_of_their_forms() {
 }
 
 #[test]
+fn labels_list_the_ports_that_the_file_leaves_to_the_defaults() {
+    for (ports, without_address, without_mode) in [
+        ("'8080:80', '53-55:53-55/udp', 90", "0/tcp,8080/tcp,53-55/udp", "0/tcp,8080/tcp,53-55/udp"),
+        ("{target: 80, published: 8080, host_ip: ''}", "8080/tcp", "8080/tcp"),
+        ("'0.0.0.0:8080:80', '[::]:8081:80'", "", "8080-8081/tcp"),
+        ("{target: 80, published: 8080, mode: ingress}", "8080/tcp", ""),
+        ("{target: 80, published: 8080, x-constraints: [node.role==worker]}", "8080/tcp", ""),
+        ("{target: 80, published: 8080, mode: ingress, host_ip: 0.0.0.0}", "", ""),
+        ("'127.0.0.1:1:1', '10.0.0.5:2:2', {target: 3, x-interface: eth1}", "", ""),
+        ("{target: 80, mode: host}", "", ""),
+    ] {
+        let services = format!("  web: {{image: a, ports: [{ports}]}}");
+        let mut stack = stack(&Dir::with(&[]), &services).unwrap();
+        let labels = stack.services.remove(0).spec.annotations.unwrap().labels;
+        let label = |key: &str| labels.get(key).map_or("", String::as_str);
+
+        assert_eq!(label(types::port_set::WITHOUT_ADDRESS_LABEL), without_address, "{ports}");
+        assert_eq!(label(types::port_set::WITHOUT_MODE_LABEL), without_mode, "{ports}");
+    }
+}
+
+#[test]
 fn embeds_the_seccomp_profile_in_the_spec() {
     let dir = Dir::with(&[("profile.json", "\u{feff}{\r\n  \"a\": 1\r\n}\r\n")]);
     let stack = stack(&dir, "  web: {image: a, security_opt: ['seccomp:./profile.json']}");

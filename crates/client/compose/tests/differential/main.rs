@@ -88,6 +88,8 @@ fn normalized(key: &str, value: Value) -> Value {
     let is_default = |key: &str, value: &Value| match key {
         "create_host_path" => *value == true,
         "read_only" => *value == false,
+        // Docker adds it to every port. Here it opens a port on all nodes, so it is never implied.
+        "mode" => *value == "ingress",
         "bind" | "volume" | "ipam" | "command" | "entrypoint" | "environment" | "labels"
         | "ports" | "volumes" | "dns" | "cap_add" => {
             [json!(null), json!({}), json!([])].contains(value)

@@ -79,6 +79,7 @@ const BOOKKEEPING: [&str; 6] = [
 #[rustfmt::skip]
 const LABELS: &[(&str, &str)] = &[
     ("swarm.depends-on", "depends_on"),
+    (types::port_set::LABEL_PREFIX, "ports."),
     (types::backup::PROJECT_LABEL, "x-backup"),
     (types::backup::EXCLUDE_LABEL, "x-backup"),
     ("swarm.volume.external", "external"),

@@ -5,6 +5,7 @@ use docker_cli::spec::options;
 use manager_client::client::{Client, call};
 use manager_client::out::escape;
 use types::route::{ANY_HOST, Route, Scheme};
+use wire::api::PortConfig;
 use wire::swarm::v1::{GetIngressRequest, IngressSettings, ListRoutesRequest, RouteStatus};
 
 use super::row::Row;
@@ -69,15 +70,15 @@ fn routes_with_host(row: &Row) -> Vec<ServiceRoute<'_>> {
 }
 
 fn published_ports(row: &Row) -> Vec<Address> {
-    let Some(endpoint) = row.service.as_ref().and_then(|service| service.endpoint.as_ref()) else {
-        return Vec::new();
+    let ports = row.service.as_ref().map(port::of_service).unwrap_or_default();
+    let to_address = |published: &PortConfig| {
+        let protocol = published.protocol().as_str_name().to_lowercase();
+        let key = format!("{}/{protocol}", published.published_port);
+        let note = row.progress.as_ref().and_then(|progress| progress.port_notes.get(&key));
+        let target = note.map_or_else(|| row.short.clone(), |note| format!("{}, {note}", row.short));
+        Address { address: port::shown(published), target }
     };
-
-    endpoint
-        .ports
-        .iter()
-        .map(|published| Address { address: port::shown(published), target: row.short.clone() })
-        .collect()
+    ports.iter().map(to_address).collect()
 }
 
 impl ServiceRoute<'_> {

@@ -3,9 +3,10 @@
 
 use std::ops::RangeInclusive;
 
+use overlay::reach::{PortDefaults, localhost_name};
 use types::port_scope::{Bind, PortScope};
-use wire::api::PortConfig;
 use wire::api::port_config::{Protocol, PublishMode};
+use wire::api::{PortConfig, Service};
 
 use super::keyed::{is_long, pairs};
 
@@ -170,6 +171,31 @@ pub fn shown(port: &PortConfig) -> String {
         format!(" on {}", constraints.join(" and "))
     };
     format!("{bind}:{published}->{}/{protocol}{nodes}", port.target_port)
+}
+
+/// Returns the allocated ports of a service. Those that the leader opens only on localhost have
+/// that address.
+pub fn of_service(service: &Service) -> Vec<PortConfig> {
+    let Some(endpoint) = &service.endpoint else {
+        return Vec::new();
+    };
+    let mut ports = endpoint.ports.clone();
+    if ports.is_empty() {
+        return ports;
+    }
+    let Some(Ok(spec)) = service.spec.clone().map(types::ServiceSpec::try_from) else {
+        return ports;
+    };
+
+    let defaults = PortDefaults::of(&spec);
+    for (port, asked) in ports.iter_mut().zip(endpoint.spec.iter().flat_map(|asked| &asked.ports)) {
+        if let Ok(asked) = types::service::PortConfig::try_from(asked.clone())
+            && defaults.confinement(&asked).is_some()
+        {
+            port.name = localhost_name(&asked);
+        }
+    }
+    ports
 }
 
 #[cfg(test)]

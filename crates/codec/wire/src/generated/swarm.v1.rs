@@ -4488,6 +4488,12 @@ pub struct ServiceProgress {
     /// For how long at most an unfinished task waits, as a phrase; empty if that is not known.
     #[prost(string, tag = "1360")]
     pub wait_limit: ::prost::alloc::string::String,
+    /// Where each port that follows the defaults is open, as a phrase, by keys such as `8080/tcp`.
+    #[prost(btree_map = "string, string", tag = "1500")]
+    pub port_notes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// Nested message and enum types in `ServiceProgress`.
 pub mod service_progress {

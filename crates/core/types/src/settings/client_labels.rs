@@ -101,6 +101,8 @@ pub static CLIENT_LABELS: &[ClientLabel] = &[
     row("swarmctl.one-off-of", &[Service], &[Client], &[Client, Leader], Deployer),
     row("swarmctl.pinned-tag", &[Service], &[EngineApi], &[EngineApi, Leader, Agent], Deployer),
     row("swarmctl.platform", &[Service], &[Client], &[Client], Deployer),
+    // They only close ports.
+    row("swarmctl.ports.", &[Service], &[Client], &[Client, Leader], Deployer),
     // A preview is refused if the login names a secret of another stack.
     row("swarmctl.preview", &[Service], &[Client], &[Leader], ByValue),
     row("swarmctl.project-copy", &[Volume], &[Client], &[Client, Leader, Agent], Deployer),

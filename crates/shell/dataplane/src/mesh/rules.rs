@@ -169,6 +169,9 @@ fn address_exemptions(table: &PortTargets) -> String {
 
     let mismatch = |bind: &Bind| match bind {
         Bind::Address(address) => Some(format!("{ip} daddr != {address}")),
+        Bind::Addresses(addresses) => {
+            Some(format!("{ip} daddr != {{ {} }}", list(addresses.iter().map(IpAddr::to_string))))
+        }
         Bind::Any | Bind::Interface(_) => None,
     };
     always_exempt + &exempt_bound_ports(table, mismatch)
@@ -178,7 +181,7 @@ fn address_exemptions(table: &PortTargets) -> String {
 fn interface_exemptions(table: &PortTargets) -> String {
     exempt_bound_ports(table, |bind| match bind {
         Bind::Interface(name) => Some(format!("iifname != \"{name}\"")),
-        Bind::Any | Bind::Address(_) => None,
+        Bind::Any | Bind::Address(_) | Bind::Addresses(_) => None,
     })
 }
 

@@ -141,6 +141,14 @@ impl PortTargets {
                 Some(Bind::Address(address)) if Family::of(address) != self.family => {
                     self.clients.remove(&port);
                 }
+                Some(Bind::Addresses(mut addresses)) => {
+                    addresses.retain(|address| Family::of(*address) == self.family);
+                    if addresses.is_empty() {
+                        self.clients.remove(&port);
+                    } else {
+                        self.bound.insert(port, Bind::Addresses(addresses));
+                    }
+                }
                 Some(bind) => {
                     self.bound.insert(port, bind);
                 }
@@ -189,6 +197,7 @@ impl PortTargets {
     fn is_bound_at(&self, port: Port, address: IpAddr) -> bool {
         match self.bound.get(&port) {
             Some(Bind::Address(bound)) => address == *bound,
+            Some(Bind::Addresses(bound)) => bound.contains(&address),
             _ => true,
         }
     }
