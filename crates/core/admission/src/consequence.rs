@@ -7,6 +7,7 @@ use types::backup::Retention;
 use types::claim::{EXCLUSIVE_LABEL, PIN_LABEL};
 use types::container::{Mount, MountKind};
 use types::host_path;
+use types::port_set::PortSet;
 use volume_claims::continuity::node_path;
 
 use super::Protection;
@@ -67,6 +68,13 @@ pub enum Effect {
     ImageDowngraded,
     /// The service's own failure action would undo an upgrade, however far that has come.
     FailureActionDowngrades,
+    /// The defaults close published ports of a running service.
+    PortsClosed {
+        /// The ports.
+        ports: PortSet,
+        /// Where and why they close, and how to keep them open.
+        how: String,
+    },
     /// Requests no longer pass a middleware that decides who may reach the tasks.
     LoginRemoved {
         /// The host and path of the requests.
@@ -182,6 +190,7 @@ impl fmt::Display for Effect {
                 "if the new image fails, `failure_action: rollback` starts the earlier one even on \
                  half-converted data; remove that setting from a database",
             ),
+            Self::PortsClosed { ports, how } => write!(f, "port {ports} closes {how}"),
             Self::LoginRemoved { address, middleware } => {
                 write!(f, "route {address} is no longer protected by {middleware}")
             }

@@ -119,6 +119,7 @@ impl Effect {
             Self::DataLeft { .. }
             | Self::ProtectionEnded(..)
             | Self::RetentionShortened { .. }
+            | Self::PortsClosed { .. }
             | Self::LoginRemoved { .. } => true,
             // A service that already has the earlier image can still be scaled and restarted.
             Self::ImageDowngraded => change.old.map(image_of) != change.new.map(image_of),

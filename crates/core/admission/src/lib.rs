@@ -17,6 +17,7 @@ mod images;
 pub mod left_data;
 mod logins;
 mod other_projects;
+mod ports;
 mod retention;
 pub mod returned_data;
 pub mod routes;
@@ -87,6 +88,7 @@ pub fn review(before: &State, after: &State, changes: &[ServiceChange<'_>]) -> V
         effects.extend(other_projects::shared(after, change));
         effects.extend(images::downgrade(before, after, change));
         effects.extend(logins::weakened(before, after, change));
+        effects.extend(ports::closed(before, after, change));
         effects.extend(data::kept(before, change));
 
         for effect in effects {

@@ -19,6 +19,9 @@ use types::service::{PortConfig, Protocol, PublishMode};
 use types::{Node, NodeId, Service, ServiceId, ServiceSpec, Task};
 use volume_claims::databases::is_database;
 
+/// The maximum number of nodes that a message names.
+const NAMES_MAX: usize = 5;
+
 /// Why a port is open only on localhost, on every node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Confinement {
@@ -57,6 +60,17 @@ pub struct OpenNodes {
     pub firewalled: BTreeSet<NodeId>,
     /// The addresses at which the other nodes open it.
     pub elsewhere: Vec<IpAddr>,
+}
+
+/// Lists nodes for a message about a port.
+pub fn node_names(state: &State, nodes: &BTreeSet<NodeId>) -> String {
+    let mut names: Vec<_> = nodes.iter().map(|node| state.node_name(*node)).collect();
+    names.sort_unstable();
+    if names.len() > NAMES_MAX {
+        names.truncate(NAMES_MAX);
+        return format!("{} and {} more", names.join(", "), nodes.len() - NAMES_MAX);
+    }
+    names.join(", ")
 }
 
 /// Returns whether a spec leaves any port to the defaults.

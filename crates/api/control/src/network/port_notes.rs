@@ -4,15 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 
 use cluster_state::State;
-use overlay::reach::{OpenNodes, Reach, ServiceReach, has_defaults};
+use overlay::reach::{OpenNodes, Reach, ServiceReach, has_defaults, node_names};
 use types::service::PortConfig;
 use types::{NodeId, Service};
 
 /// The maximum number of ports of one service that get a note.
 const PORTS_MAX: usize = 100;
-
-/// The maximum number of nodes that a note names.
-const NAMES_MAX: usize = 5;
 
 /// Returns a phrase for each port that follows the defaults, by keys such as `8080/tcp`.
 pub(crate) fn of(state: &State, service: &Service) -> BTreeMap<String, String> {
@@ -59,7 +56,7 @@ fn describe_nodes(
 
     let mut parts = Vec::new();
     if !open.is_empty() {
-        parts.push(format!("on {}", names(state, &open)));
+        parts.push(format!("on {}", node_names(state, &open)));
     }
     for address in nodes.elsewhere.iter().filter(|address| !address.is_loopback()) {
         parts.push(format!("at {address}"));
@@ -67,7 +64,7 @@ fn describe_nodes(
     if !firewalled.is_empty() {
         parts.push(format!(
             "closed by the firewall of {}; to open it, allow it there or {}",
-            names(state, &firewalled),
+            node_names(state, &firewalled),
             address_advice(port)
         ));
     }
@@ -81,16 +78,6 @@ fn address_advice(port: &PortConfig) -> String {
     let protocol = format!("/{}", port.protocol.name());
     let suffix = protocol.trim_end_matches("/tcp");
     format!("write \"0.0.0.0:{}:{}{suffix}\"", port.published_port, port.target_port)
-}
-
-fn names(state: &State, nodes: &BTreeSet<NodeId>) -> String {
-    let mut names: Vec<_> = nodes.iter().map(|node| state.node_name(*node)).collect();
-    names.sort_unstable();
-    if names.len() > NAMES_MAX {
-        names.truncate(NAMES_MAX);
-        return format!("{} and {} more", names.join(", "), nodes.len() - NAMES_MAX);
-    }
-    names.join(", ")
 }
 
 #[cfg(test)]
