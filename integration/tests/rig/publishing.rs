@@ -92,6 +92,68 @@ fn a_port_is_open_only_at_its_address_its_interface_or_its_nodes() -> Result<()>
     Ok(())
 }
 
+const DEFAULTS: &str = r#"
+x-server: &server
+  image: busybox:latest
+  pull_policy: never
+  command: [sh, -c, "mkdir /www; hostname >/www/index.html; exec httpd -f -p 80 -h /www"]
+  stop_signal: SIGKILL
+services:
+  home:
+    <<: *server
+    deploy: {placement: {constraints: [node.hostname==n2]}}
+    ports: ["8001:80", {published: 8002, target: 80, mode: ingress}, "0.0.0.0:8003:80"]
+  db:
+    <<: *server
+    image: redis:test
+    ports: ["8004:80"]
+"#;
+
+#[test]
+#[ignore = "soak: waits for nodes to look at their firewalls"]
+fn compose_up_opens_a_port_only_where_it_was_meant_to() -> Result<()> {
+    let Some(cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    for host in [1, 2] {
+        cluster.rig()?.docker(host, &["tag", "busybox:latest", "redis:test"])?.ok()?;
+    }
+
+    let project = file(&cluster, "compose.yaml", DEFAULTS)?;
+    let done = ctl(&cluster, 0, &format!("compose -f {project} -p shop up -d"))?;
+    assert_has(&done.err, "home, on n2;");
+    assert_has(&done.err, "127.0.0.1:8004->80/tcp");
+    done.ok()?;
+
+    let wait_answers = |port: u16, expected: &str| {
+        let script = format!(
+            "for host in 1 2; do curl -so /dev/null -m 3 http://198.18.0.$host:{port}/ \
+             && printf n$host; done; true"
+        );
+        cluster.wait(&format!("port {port} on {expected:?}"), SOON * 3, |cluster| {
+            let hosts = cluster.rig()?.client(&["sh", "-c", &script])?;
+            ensure!(hosts == expected, "{hosts:?}");
+            Ok(Some(()))
+        })
+    };
+    for (port, hosts) in [(8002, "n1n2"), (8001, "n2"), (8003, "n2"), (8004, "")] {
+        wait_answers(port, hosts)?;
+    }
+    for url in ["http://127.0.0.1:8001/", "http://127.0.0.1:8004/"] {
+        cluster.rig()?.on(1, &["curl", "-sSm", "10", url])?;
+    }
+
+    // These are the rules of a ufw that denies two of the ports.
+    let ufw = "iptables -N ufw-before-input; iptables -N ufw-user-input; \
+               iptables -A ufw-before-input -j ufw-user-input; \
+               iptables -A ufw-user-input -p tcp -m multiport --dports 8002,8003 -j DROP";
+    cluster.rig()?.on(2, &["sh", "-ec", ufw])?;
+    for (port, hosts) in [(8002, "n1"), (8001, "n2"), (8003, "n2")] {
+        wait_answers(port, hosts)?;
+    }
+    Ok(())
+}
+
 /// Simulates the nftables backend of Docker 29, which the rig's engines lack. It drops packets that
 /// enter a bridge for a port that Docker has not published.
 fn imitate_nftables_backend(cluster: &Cluster, accept: &str) -> Result<()> {

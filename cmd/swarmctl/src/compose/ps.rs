@@ -104,8 +104,7 @@ fn row(name: &str, service: &api::Service, task: &Task, node: Option<&api::Node>
 
     let spec = api::ServiceSpec { task: task.spec.clone(), ..<_>::default() };
     let image = image_of(Some(&spec)).split('@').next().unwrap_or_default();
-    let ports: Vec<_> =
-        port::of_service(service).iter().map(port::shown).collect();
+    let ports: Vec<_> = port::of_service(service).iter().map(port::shown).collect();
     let slot = if crate::wait::Target::of(service).global {
         short(&task.node_id)
     } else {

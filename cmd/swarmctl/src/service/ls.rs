@@ -93,8 +93,7 @@ struct ServiceRow {
 impl ServiceRow {
     fn of(service: &Service, no_trunc: bool, now: Timestamp) -> Self {
         let spec = service.spec.as_ref();
-        let ports: Vec<_> =
-            port::of_service(service).iter().map(port::shown).collect();
+        let ports: Vec<_> = port::of_service(service).iter().map(port::shown).collect();
         let labels: Vec<_> = spec
             .iter()
             .flat_map(|spec| options::read(spec).1)

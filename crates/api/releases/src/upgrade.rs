@@ -134,7 +134,11 @@ fn shares_data_with_failed_twin(state: &State, release: &Release, service: &Serv
 pub(super) fn reachable_as_before(upgraded: &ServiceSpec, before: &ServiceSpec) -> ServiceSpec {
     let mut spec = upgraded.clone();
     spec.endpoint.clone_from(&before.endpoint);
-    restore_labels(types::port_set::LABEL_PREFIX, &mut spec.annotations.labels, &before.annotations.labels);
+    restore_labels(
+        types::port_set::LABEL_PREFIX,
+        &mut spec.annotations.labels,
+        &before.annotations.labels,
+    );
 
     // Autoscaling and the rollback on errors count the requests of the routes.
     if spec.options.routes != before.options.routes {

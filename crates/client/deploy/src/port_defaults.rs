@@ -11,7 +11,10 @@ use wire::swarm::v1::StatusRequest;
 /// the last release would ignore them, and the upgrade of that leader would then close the ports.
 pub(crate) async fn remove_below_level(client: &Client, stack: &mut Stack) -> Result<()> {
     let all = stack.services.iter().flat_map(|service| &service.spec.annotations);
-    if !all.flat_map(|annotations| annotations.labels.keys()).any(|key| key.starts_with(LABEL_PREFIX)) {
+    if !all
+        .flat_map(|annotations| annotations.labels.keys())
+        .any(|key| key.starts_with(LABEL_PREFIX))
+    {
         return Ok(());
     }
 

@@ -38,7 +38,9 @@ pub(super) fn closed(before: &State, after: &State, change: &ServiceChange<'_>) 
 
     let mut by_cause: BTreeMap<String, Vec<(Protocol, u32)>> = BTreeMap::new();
     for (asked, port) in ports {
-        if !kept.contains(asked) || has_same_rules(old_reach.defaults(), new_reach.defaults(), asked) {
+        if !kept.contains(asked)
+            || has_same_rules(old_reach.defaults(), new_reach.defaults(), asked)
+        {
             continue;
         }
 
@@ -116,8 +118,13 @@ mod tests {
     use crate::{Harms, review};
 
     fn published() -> ServiceSpec {
-        let port = |published_port| PortConfig { target_port: 80, published_port, ..PortConfig::default() };
-        let endpoint = EndpointSpec { ports: vec![port(8080), port(8081)], ..EndpointSpec::default() };
+        let port = |published_port| PortConfig {
+            target_port: 80,
+            published_port,
+            ..PortConfig::default()
+        };
+        let endpoint =
+            EndpointSpec { ports: vec![port(8080), port(8081)], ..EndpointSpec::default() };
         service("web").with(|spec| spec.endpoint = Some(endpoint))
     }
 
@@ -137,7 +144,8 @@ mod tests {
         }
 
         let asked = spec.endpoint.clone().unwrap();
-        let endpoint = Endpoint { ports: asked.ports.clone(), spec: asked, virtual_ips: Vec::new() };
+        let endpoint =
+            Endpoint { ports: asked.ports.clone(), spec: asked, virtual_ips: Vec::new() };
         world.deploy(spec);
         let stored = world.service("web");
         world.edit(&stored, |stored| stored.endpoint = Some(Arc::new(endpoint)));
@@ -162,13 +170,17 @@ mod tests {
         assert!(upgrade(published()).is_empty());
         assert_eq!(
             upgrade(published().with_image("redis")),
-            ["service web: port 8080-8081/tcp closes except on localhost, because it belongs to a \
-              database; to keep it open, write 0.0.0.0: before it"]
+            [
+                "service web: port 8080-8081/tcp closes except on localhost, because it belongs to a \
+              database; to keep it open, write 0.0.0.0: before it"
+            ]
         );
         assert_eq!(
             upgrade(published().with_constraint("node.hostname==n2")),
-            ["service web: port 8080-8081/tcp closes on n1, where the service cannot run; to keep \
-              it open, give it `mode: ingress`"]
+            [
+                "service web: port 8080-8081/tcp closes on n1, where the service cannot run; to keep \
+              it open, give it `mode: ingress`"
+            ]
         );
     }
 

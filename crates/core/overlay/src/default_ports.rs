@@ -33,14 +33,17 @@ pub(crate) struct ScopedEndpoint {
 pub(crate) fn apply(view: &State, task: &Task, endpoint: &Arc<Endpoint>) -> ScopedEndpoint {
     let mut scoped = ScopedEndpoint { endpoint: endpoint.clone(), matching: BTreeMap::new() };
     let service = task.service_id.and_then(|id| view.services().get(id));
-    let of_service =
-        service.into_iter().flat_map(|service| iter::once(&service.spec).chain(&service.previous_spec));
-    let specs: Vec<&ServiceSpec> = of_service.chain([&task.service_spec]).map(|spec| &**spec).collect();
+    let of_service = service
+        .into_iter()
+        .flat_map(|service| iter::once(&service.spec).chain(&service.previous_spec));
+    let specs: Vec<&ServiceSpec> =
+        of_service.chain([&task.service_spec]).map(|spec| &**spec).collect();
     if !specs.iter().any(|spec| has_defaults(spec)) {
         return scoped;
     }
 
-    let mut undecided: BTreeMap<usize, &PortConfig> = endpoint.spec.ports.iter().enumerate().collect();
+    let mut undecided: BTreeMap<usize, &PortConfig> =
+        endpoint.spec.ports.iter().enumerate().collect();
     let mut known_scopes: Vec<OpenNodes> = Vec::new();
     let ports = &mut Arc::make_mut(&mut scoped.endpoint).ports;
     for spec in specs {

@@ -529,7 +529,8 @@ fn affected_backends(change: &Change, view: &State, constrained: &OrdSet<TaskId>
         Change::Service(diff) => {
             // The tasks of a removed service keep their ports as they are until they stop.
             let Some(new) = &diff.new else { return Vec::new() };
-            let old_specs = diff.old.iter().flat_map(|old| iter::once(&old.spec).chain(&old.previous_spec));
+            let old_specs =
+                diff.old.iter().flat_map(|old| iter::once(&old.spec).chain(&old.previous_spec));
             if !old_specs.chain([&new.spec]).any(|spec| has_defaults(spec)) {
                 return Vec::new();
             }

@@ -129,7 +129,8 @@ impl Rules {
 
         let mut chains: BTreeMap<String, Vec<Rule>> = BTreeMap::new();
         for line in listing.lines() {
-            if let Some((chain, text)) = line.strip_prefix("-A ").and_then(|rest| rest.split_once(' '))
+            if let Some((chain, text)) =
+                line.strip_prefix("-A ").and_then(|rest| rest.split_once(' '))
                 && chain.starts_with("ufw-user-")
             {
                 chains.entry(chain.to_owned()).or_default().extend(iptables_rule(text, interface));
@@ -153,7 +154,11 @@ impl Rules {
         }
 
         let first_chain = "filter_INPUT";
-        chains.contains_key(first_chain).then_some(Self { chains, first_chain, accepts_others: true })
+        chains.contains_key(first_chain).then_some(Self {
+            chains,
+            first_chain,
+            accepts_others: true,
+        })
     }
 
     fn admits(&self, protocol: Protocol, number: u32) -> bool {

@@ -105,10 +105,12 @@ mod tests {
             });
         }
         world.deploy(
-            spec.with_label(WITHOUT_ADDRESS_LABEL, "8080/tcp").with_label(WITHOUT_MODE_LABEL, "8080/tcp"),
+            spec.with_label(WITHOUT_ADDRESS_LABEL, "8080/tcp")
+                .with_label(WITHOUT_MODE_LABEL, "8080/tcp"),
         );
 
-        let ports = vec![PortConfig { target_port: 80, published_port: 8080, ..PortConfig::default() }];
+        let ports =
+            vec![PortConfig { target_port: 80, published_port: 8080, ..PortConfig::default() }];
         let asked = EndpointSpec { ports: ports.clone(), ..EndpointSpec::default() };
         let mut service = Service::clone(&world.service("web"));
         service.endpoint = Some(Arc::new(Endpoint { spec: asked, ports, virtual_ips: Vec::new() }));

@@ -64,10 +64,13 @@ impl Defaults {
     }
 
     fn labels(self) -> Vec<String> {
-        let lists =
-            [(WITHOUT_ADDRESS_LABEL, self.without_address), (WITHOUT_MODE_LABEL, self.without_mode)];
+        let lists = [
+            (WITHOUT_ADDRESS_LABEL, self.without_address),
+            (WITHOUT_MODE_LABEL, self.without_mode),
+        ];
         let label = |(key, ports): (&str, Vec<PortConfig>)| {
-            let set: PortSet = ports.iter().map(|port| (port.protocol, port.published_port)).collect();
+            let set: PortSet =
+                ports.iter().map(|port| (port.protocol, port.published_port)).collect();
             (!set.is_empty()).then(|| format!("{key}={set}"))
         };
         lists.into_iter().filter_map(label).collect()

@@ -61,7 +61,11 @@ fn devices_and_gpus_are_read_in_each_of_their_forms() {
 #[test]
 fn labels_list_the_ports_that_the_file_leaves_to_the_defaults() {
     for (ports, without_address, without_mode) in [
-        ("'8080:80', '53-55:53-55/udp', 90", "0/tcp,8080/tcp,53-55/udp", "0/tcp,8080/tcp,53-55/udp"),
+        (
+            "'8080:80', '53-55:53-55/udp', 90",
+            "0/tcp,8080/tcp,53-55/udp",
+            "0/tcp,8080/tcp,53-55/udp",
+        ),
         ("{target: 80, published: 8080, host_ip: ''}", "8080/tcp", "8080/tcp"),
         ("'0.0.0.0:8080:80', '[::]:8081:80'", "", "8080-8081/tcp"),
         ("{target: 80, published: 8080, mode: ingress}", "8080/tcp", ""),

@@ -75,7 +75,8 @@ fn published_ports(row: &Row) -> Vec<Address> {
         let protocol = published.protocol().as_str_name().to_lowercase();
         let key = format!("{}/{protocol}", published.published_port);
         let note = row.progress.as_ref().and_then(|progress| progress.port_notes.get(&key));
-        let target = note.map_or_else(|| row.short.clone(), |note| format!("{}, {note}", row.short));
+        let target =
+            note.map_or_else(|| row.short.clone(), |note| format!("{}, {note}", row.short));
         Address { address: port::shown(published), target }
     };
     ports.iter().map(to_address).collect()

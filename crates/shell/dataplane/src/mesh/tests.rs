@@ -100,7 +100,11 @@ fn one_task_with_a_narrow_scope_narrows_its_port_for_all_tasks() {
         ("swarm.only:eth1", Some("eth1"), Some("eth1")),
         ("swarm.only:*;node.role==manager", None, None),
         ("swarm.only:*;@0 127.0.0.1", Some("127.0.0.1"), None),
-        ("swarm.only:*;@0 127.0.0.1 fd00::9 192.0.2.9", Some("127.0.0.1,192.0.2.9"), Some("fd00::9")),
+        (
+            "swarm.only:*;@0 127.0.0.1 fd00::9 192.0.2.9",
+            Some("127.0.0.1,192.0.2.9"),
+            Some("fd00::9"),
+        ),
         ("swarm.only:no such", None, None),
     ] {
         assert_eq!(with_scope(name, Family::V4).as_deref(), ipv4, "{name}");
