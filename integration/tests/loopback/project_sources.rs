@@ -39,7 +39,7 @@ fn blobs(cluster: &Cluster, node: usize, count: usize) -> Result<Vec<PathBuf>> {
 }
 
 #[test]
-fn an_edit_of_a_copied_directory_restarts_nothing_and_is_reported() -> Result<()> {
+fn an_edit_of_a_copied_directory_fails_the_deploy_once_and_restarts_nothing() -> Result<()> {
     for length in [10, 17 << 20] {
         let mut cluster = Cluster::loopback("sim")?;
         cluster.form(1, 0)?;
@@ -51,11 +51,16 @@ fn an_edit_of_a_copied_directory_restarts_nothing_and_is_reported() -> Result<()
         assert_eq!(again.ok()?, "unchanged service shop_web\n");
 
         fs::write(&rows, vec![b'b'; length])?;
-        let preview = compose(&cluster, "--dry-run up --pull never")?;
-        assert_eq!(preview.ok()?, "  service shop_web (unchanged)\n");
-        let edited = up(&cluster)?;
-        assert_has(&edited.err, "has changed, but the change is not deployed");
-        assert_eq!(edited.ok()?, "unchanged service shop_web\n");
+        for refused in [compose(&cluster, "--dry-run up --pull never")?, up(&cluster)?] {
+            assert_has(refused.refused(1)?, "your edits of ./files are left out");
+        }
+        compose(&cluster, "up -d --pull never --accept")?.ok()?;
+        let accepted = up(&cluster)?;
+        assert_has(&accepted.err, "has changed, but the change is not deployed");
+        assert_eq!(accepted.ok()?, "unchanged service shop_web\n");
+
+        fs::write(rows.with_file_name("page"), "new")?;
+        assert_has(up(&cluster)?.refused(1)?, "`compose sync ./files`");
 
         compose(&cluster, "down")?.ok()?;
         assert_has(up(&cluster)?.err, "./files is not deployed");

@@ -263,7 +263,7 @@ fn sources_travel(engine: Engine, more: &str) -> Result<Option<Shop>> {
     shop.sees("shop_app", check, &format!("first\nrow\none\n{rest}"))?;
     shop.write("site/299", "two\n")?;
     shop.write("app.db", "edited\n")?;
-    has(&shop.up("")?, "./app.db has changed, but the change is not");
+    has(&shop.up("--accept")?, "./app.db has changed, but the change is not");
     shop.sees("shop_app", check, &format!("first\nrow\nrow\ntwo\n{rest}"))?;
     Ok(Some(shop))
 }

@@ -9,6 +9,7 @@ use manager_client::{consent, out};
 
 use crate::earlier_backups::{self, NewVolume};
 use crate::plan::Plan;
+use crate::seeds::Baseline;
 
 /// What a command does about harm.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -36,6 +37,8 @@ pub(crate) struct Harms {
     pub(crate) of_client: Vec<String>,
     /// The new volumes whose backups the user may ask about only after the deploy.
     pub(crate) unsearched: Vec<NewVolume>,
+    /// The files that the project has for each volume whose edits are not sent.
+    pub(crate) left_out_edits: Vec<(String, Baseline)>,
     /// Whether the user has agreed to all of them.
     pub(crate) are_confirmed: bool,
 }

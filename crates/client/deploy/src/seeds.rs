@@ -189,6 +189,9 @@ impl Plan {
                     None if is_new_mount => summary.data.push(shown.clone()),
                     None => {}
                 }
+                if matches!(change, Change::Edited) {
+                    self.ask_about_edits(client, &seed).await?;
+                }
                 self.keep_content(name, &content)?;
                 if !matches!(change, Change::None) {
                     self.unsent_sources.push(seed);
@@ -214,12 +217,29 @@ impl Plan {
         Ok(())
     }
 
-    /// Records what the new volumes begin with. Without that record, `compose sync` only asks more
-    /// often, so a failure does not stop the deploy.
+    /// Makes it a harm to leave out an edit that the user has not been asked about.
+    async fn ask_about_edits(&mut self, client: &Client, seed: &Seed) -> Result<()> {
+        let current = Baseline::of_source(seed).map_err(|why| unreadable(seed, why))?;
+        if current.has_version_beyond(&Baseline::load_all(client, &seed.volume).await?) {
+            self.harms.of_client.push(format!("your edits of {} are left out", seed.shown));
+            self.harms.left_out_edits.push((seed.volume.clone(), current));
+        }
+        Ok(())
+    }
+
+    /// Records what the new volumes begin with, and the edits that the user leaves out. Without
+    /// these records, commands only ask more often, so a failure does not stop the deploy.
     pub(crate) async fn store_baselines(&self, client: &Client) {
         for seed in self.copied_sources.iter().filter(|seed| seed.directory().is_some()) {
             if let Ok(baseline) = Baseline::of_source(seed) {
                 let _best_effort = baseline.store(client, &self.stack.name, &seed.volume).await;
+            }
+        }
+
+        // A one-off command asks for no consent.
+        if self.harms.are_confirmed {
+            for (volume, edits) in &self.harms.left_out_edits {
+                let _best_effort = edits.leave_out(client, &self.stack.name, volume).await;
             }
         }
     }

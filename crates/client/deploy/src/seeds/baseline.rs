@@ -3,6 +3,8 @@
 //! Comparing the source and the volume with this *baseline* tells the user's edits from the
 //! application's changes. It is a config of the stack, and holds only hashes. Without one, every
 //! difference counts as the application's change, so losing it loses no data.
+//!
+//! A second config of the same form lists the versions that the user has agreed to leave out.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -107,13 +109,29 @@ impl Baseline {
         before.len() - self.0.len()
     }
 
+    /// Returns whether a file has a version that none of the records has.
+    pub(super) fn has_version_beyond(&self, records: &[Self]) -> bool {
+        let is_recorded = |path, version| records.iter().any(|r| r.0.get(path) == Some(version));
+        self.0.iter().any(|(path, version)| !is_recorded(path, version))
+    }
+
+    /// Fetches the versions that were sent to a volume, and those that were left out.
+    pub(super) async fn load_all(client: &Client, volume: &str) -> Result<Vec<Self>> {
+        let sent = Self::load(client, volume).await?;
+        let left_out = Self::load_config(client, &left_out_name(volume)).await?;
+        Ok(sent.into_iter().chain(left_out).collect())
+    }
+
     /// Fetches the baseline of a volume, if it has one.
     ///
     /// # Errors
     /// If the request fails.
     pub async fn load(client: &Client, volume: &str) -> Result<Option<Self>> {
-        let name = config_name(volume);
-        let found = exact_match(resolve::config(client, &name).await, &name)?;
+        Self::load_config(client, &sent_name(volume)).await
+    }
+
+    async fn load_config(client: &Client, name: &str) -> Result<Option<Self>> {
+        let found = exact_match(resolve::config(client, name).await, name)?;
         Ok(found.and_then(|config| Self::decode(&config.spec?.data)))
     }
 
@@ -122,7 +140,15 @@ impl Baseline {
     /// # Errors
     /// If a request fails, or the source has too many files for a config.
     pub async fn store(&self, client: &Client, stack: &str, volume: &str) -> Result<()> {
-        let name = config_name(volume);
+        self.store_config(client, stack, sent_name(volume)).await
+    }
+
+    /// Records that the user has agreed to deploy without these versions.
+    pub(super) async fn leave_out(&self, client: &Client, stack: &str, volume: &str) -> Result<()> {
+        self.store_config(client, stack, left_out_name(volume)).await
+    }
+
+    async fn store_config(&self, client: &Client, stack: &str, name: String) -> Result<()> {
         if exact_match(resolve::config(client, &name).await, &name)?.is_some() {
             Kind::Config.remove(client, &name).await?;
         }
@@ -154,8 +180,12 @@ impl Baseline {
     }
 }
 
-fn config_name(volume: &str) -> String {
+fn sent_name(volume: &str) -> String {
     format!("{volume}.sent")
+}
+
+fn left_out_name(volume: &str) -> String {
+    format!("{volume}.left")
 }
 
 #[cfg(test)]
@@ -173,6 +203,23 @@ mod tests {
         assert_eq!(Baseline::decode(&bytes[..bytes.len() - 1]), None);
         // A viewer gets configs without their content.
         assert_eq!(Baseline::decode(&[]), None);
+    }
+
+    #[test]
+    fn only_a_version_that_was_neither_sent_nor_left_out_is_new() {
+        let of = |files: &[(&str, &str)]| {
+            let mut baseline = Baseline::default();
+            for (name, version) in files {
+                baseline.set(Path::new(name), Fingerprint::of_link(Path::new(version)));
+            }
+            baseline
+        };
+        let records = [of(&[("a", "sent"), ("b", "sent")]), of(&[("a", "left")])];
+
+        assert!(!of(&[("a", "left"), ("b", "sent")]).has_version_beyond(&records));
+        assert!(!of(&[("a", "sent")]).has_version_beyond(&records), "a removal cannot be sent");
+        assert!(of(&[("a", "left"), ("b", "left")]).has_version_beyond(&records));
+        assert!(of(&[("c", "sent")]).has_version_beyond(&records));
     }
 
     #[test]
