@@ -50,7 +50,7 @@ fn a_project_runs_on_another_node_with_its_files_and_keeps_its_data() -> anyhow:
         let line = format!("compose --project-directory {} {line}", dir.display());
         cluster.ctl_ok(0, &line.split(' ').collect::<Vec<_>>())
     };
-    let url = format!("http://{}:8080", cluster.node(0).address);
+    let url = format!("http://{}:8080", cluster.node(1).address);
     for (page, rows) in [("one", "x"), ("two", "xx")] {
         write("site/index.html", page)?;
         compose("up -d --pull never --wait-timeout 120")?;

@@ -151,7 +151,7 @@ services:
     <<: *peer
     environment: {PRIMARY: primary}
     command: httpd -f -h /etc
-    ports: ["8080:80"]
+    ports: [{published: 8080, target: 80, host_ip: 0.0.0.0, mode: ingress}]
 "#;
 
 #[test]

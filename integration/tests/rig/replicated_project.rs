@@ -33,7 +33,7 @@ services:
         fi
         exec postgres -h '*' -c max_wal_size=8MB
     stop_signal: SIGINT
-    ports: ["5432:5432"]
+    ports: [{published: 5432, target: 5432, host_ip: 0.0.0.0, mode: ingress}]
     volumes: ["data:/data"]
   web:
     image: busybox:latest
@@ -47,7 +47,7 @@ services:
         echo $$QUERY_STRING > /uploads/$$QUERY_STRING; sync -f /uploads; echo; echo stored' > put
         chmod +x put; exec httpd -f -p 8000 -h /www
     stop_signal: SIGKILL
-    ports: ["8000:8000"]
+    ports: [{published: 8000, target: 8000, mode: ingress}]
     volumes: ["./uploads:/uploads"]
   notes:
     image: notes:test
