@@ -106,14 +106,13 @@ const ROWS: &str = "wc -l < /var/db/rows";
 
 #[test]
 #[ignore = "soak: deploys a project six times, and loses a node"]
-fn an_image_volume_is_kept_until_its_node_is_lost() -> Result<()> {
+fn an_image_volume_is_kept_and_waited_for() -> Result<()> {
     let Some(cluster) = cluster(1, 1)? else {
         return Ok(());
     };
     let mut shop = Shop::new(cluster, COUNTS_STARTS)?;
     shop.ctl("node update --availability pause n1")?.ok()?;
-    let warning = "keeps /var/db in a volume that only its image declares; if node n2 is lost";
-    has(&shop.up("")?, warning);
+    shop.up("")?;
     shop.ctl("node update --availability active n1")?.ok()?;
     shop.up("--force-recreate")?;
     shop.sees("shop_db", ROWS, "2\n")?;
@@ -125,17 +124,14 @@ fn an_image_volume_is_kept_until_its_node_is_lost() -> Result<()> {
     shop.sees("shop_db", ROWS, "4\n")?;
 
     shop.cluster.cut_power(1)?;
-    shop.sees("shop_db", ROWS, "1\n")?;
+    shop.says("volume ls", "which is down and holds volume")?;
     shop.cluster.power_on(1)?;
-    shop.says("volume ls", "its earlier data is on node n2")?;
-    let volume = shop.docker(2, "volume ls -q --filter name=shop_db")?;
-    shop.ctl(&format!("volume pin {} n2", volume.trim()))?.ok()?;
     shop.sees("shop_db", ROWS, "5\n")?;
 
-    // The warning's hint keeps the data.
+    // An anonymous volume of the file continues with the data.
     let declared = COUNTS_STARTS.replace("volumes: []", "volumes: [/var/db]");
     shop.write("compose.yaml", format!("{BASE}{declared}"))?;
-    assert!(!shop.up("")?.contains("only its image"));
+    shop.up("")?;
     shop.sees("shop_db", ROWS, "6\n")?;
     shop.compose("down -v")?.ok()?;
     for host in [1, 2] {
@@ -159,11 +155,38 @@ fn a_service_of_an_earlier_release_keeps_its_image_volume_when_it_is_replaced() 
     shop.cluster.upgrade_at_once()?;
     shop.sees("shop_db", ROWS, "1\n")?;
 
-    let output = shop.up("")?;
-    has(&output, "unchanged service shop_db");
-    has(&output, "deploy with --force-recreate to keep it");
+    has(&shop.up("")?, "unchanged service shop_db");
     shop.up("--force-recreate")?;
     shop.sees("shop_db", ROWS, "2\n")
+}
+
+#[test]
+#[ignore = "soak: updates a service three times"]
+fn a_service_gets_the_files_of_its_next_image_until_it_has_written() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    let shop = Shop::new(cluster, "")?;
+    for version in ["1", "2"] {
+        let script = format!("mkdir /app; echo {version} > /app/code");
+        let name = format!("--name=build{version}");
+        let docker = |line: &[&str]| shop.cluster.rig()?.docker(1, line)?.ok();
+        docker(&["run", &name, "--network=none", IMAGE, "sh", "-c", &script])?;
+        docker(&["commit", "--change=VOLUME /app", &name[7..], &format!("app:{version}")])?;
+    }
+    let update = |image: &str| {
+        let flags = "--no-resolve-image --update-monitor=1s";
+        shop.ctl(&format!("service update {flags} --image={image} app"))?.ok()
+    };
+
+    shop.ctl("service create --name=app --no-resolve-image --stop-signal=SIGKILL app:1 sleep 900")?
+        .ok()?;
+    update("app:2")?;
+    shop.sees("app", "cat /app/*", "2\n")?;
+
+    shop.sees("app", "echo row > /app/rows", "")?;
+    update("app:1")?;
+    shop.sees("app", "cat /app/*", "2\nrow\n")
 }
 
 #[test]
@@ -207,16 +230,7 @@ fn no_service_joins_a_set_without_its_image_volume() -> Result<()> {
         is_refused(update, "in anonymous volumes");
     }
 
-    let over_the_data = "x-members: true, volumes: ['logs:/logs', 'logs:/var/db']";
-    is_refused(shop.deploy_stack("shop", over_the_data)?, "the new mount at /var/db hides it");
-
     let as_member = "x-members: true, volumes: ['logs:/logs']";
-    let leftover = types::image_volume::name("shop_db", 1, "/var/db");
-    let in_leftover = format!("run --rm --network=none -v {leftover}:/old {IMAGE}");
-    shop.docker(1, &format!("{in_leftover} touch /old/file"))?;
-    is_refused(shop.deploy_stack("shop", as_member)?, "both volumes have data");
-
-    shop.docker(1, &format!("{in_leftover} rm /old/file"))?;
     shop.deploy_stack("shop", as_member)?.ok()?;
     shop.sees("shop_db", ROWS, "2\n")?;
 

@@ -11,13 +11,14 @@ const LIMITS: &str = "docs/reference/limits.md";
 const EXIT_CODES: &str = "docs/reference/exit-codes.md";
 
 /// Keys that look like labels, but that users neither set nor need to read.
-const INTERNAL_KEYS: [&str; 15] = [
+const INTERNAL_KEYS: [&str; 16] = [
     "swarm.localhost",
     "swarm.only:",
     "swarm.option.",
     "swarmd.co-writers",
     "swarmd.compare-files",
     "swarmd.early-checks",
+    "swarmd.keep-image-volumes",
     "swarmd.endpoint",
     "swarmd.enforce-deadline",
     "swarmd.first-start",

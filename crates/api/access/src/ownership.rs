@@ -262,7 +262,7 @@ impl<'a> Authorizer<'a> {
             backup_changes::record(self.draft, self.principal, stack, diff)?;
         }
         if let Some((stack, old)) = stack.as_ref().zip(diff.old.as_ref())
-            && types::image_volume::are_kept(&old.spec)
+            && volume_claims::may_have_image_volumes(before, &old.spec)
         {
             let entry = types::copies::image_volumes_entry(&old.spec.annotations.name);
             record(self.draft, stack, |owned| _ = owned.volumes.insert(entry))?;

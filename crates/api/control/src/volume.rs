@@ -93,9 +93,9 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
     backup::report_outgrown(draft, node, &request.outgrown_backups)?;
     let state = draft.state();
 
-    let mut names = request.local.iter().chain(&request.shared);
-    if names.clone().count() > INVENTORY_NAMES_MAX
-        || names.any(|name| name.len() > VOLUME_NAME_BYTES_MAX)
+    let names = request.local.iter().chain(&request.shared);
+    if names.clone().count().max(request.unnamed.len()) > INVENTORY_NAMES_MAX
+        || names.chain(&request.unnamed).any(|name| name.len() > VOLUME_NAME_BYTES_MAX)
     {
         return Err(ControlError::Argument(format!(
             "a node can report {INVENTORY_NAMES_MAX} volumes with names of up to \
@@ -107,7 +107,13 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
     }
 
     let local: BTreeSet<_> = request.local.into_iter().collect();
-    let empty = request.empty.into_iter().filter(|name| local.contains(name)).collect();
+    let empty: BTreeSet<_> =
+        request.empty.into_iter().filter(|name| local.contains(name)).collect();
+
+    // The node looks for anonymous volumes less often, so one may have got its name since.
+    let is_storable = state.feature_level() >= types::level::WAITING_TASKS;
+    let is_unnamed = |name: &String| is_storable && (!local.contains(name) || empty.contains(name));
+    let unnamed = request.unnamed.into_iter().filter(is_unnamed).collect();
 
     let stored = state.inventories().get(node);
     let inventory = Inventory {
@@ -115,6 +121,7 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         meta: stored.map_or_else(Meta::default, |stored| stored.meta),
         local,
         empty,
+        unnamed,
         shared: request.shared.into_iter().collect(),
         is_disk_full: request.disk_full,
         generations: generations::from_report(

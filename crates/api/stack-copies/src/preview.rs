@@ -354,7 +354,8 @@ fn begin_removal(draft: &mut Draft, name: &str) -> Result<()> {
 
         // Once a service is gone, only this entry tells whose its image volumes are.
         let services = stack.owned.services.iter().filter_map(|id| state.services().get(*id));
-        let keepers = services.filter(|service| types::image_volume::are_kept(&service.spec));
+        let keepers =
+            services.filter(|service| volume_claims::may_have_image_volumes(&state, &service.spec));
         stack.owned.volumes.extend(keepers.map(|service| image_volumes_entry(service.name())));
     })
 }

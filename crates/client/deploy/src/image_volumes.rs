@@ -1,14 +1,14 @@
 //! Keeps the volumes that only a service's image declares (see [`types::image_volume`]).
 //!
-//! The engine makes such a volume anonymous, so the next task would start without its data.
-//! `compose up` adds a label that makes nodes give the volume a lasting name. If a service already
-//! runs without the label, its anonymous volumes are found while planning, and adopted under their
-//! new names just before its tasks are replaced. See `design/volumes.md`.
+//! `compose up` adds a label that makes every node give such a volume a lasting name, also below the
+//! feature level at which that is the default. If a service still runs with anonymous volumes, they
+//! are found while planning, and adopted under their new names just before its tasks are replaced.
+//! See `design/volumes.md`.
 
 pub(crate) mod inspect;
 pub(crate) mod spec;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use compose::Dialect;
 use docker_cli::spec::build::container_mut;
@@ -16,8 +16,9 @@ use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
 use manager_client::{list, out};
 use types::image_volume::{self, LABEL};
+use types::{ServiceMode, host_path};
 use wire::api::{ContainerSpec, ServiceSpec};
-use wire::swarm::v1::ImageVolume;
+use wire::swarm::v1::LocalVolume;
 
 use self::inspect::{
     AnonymousMount, Detail, InspectedTask, inspect_tasks, list_tasks_meant_to_run,
@@ -25,7 +26,7 @@ use self::inspect::{
 use self::spec::{SLOT, has_label, is_member, volume_at, wants_label};
 use crate::adoption::{Adoption, Node, Origin, can_adopt};
 use crate::joining;
-use crate::plan::{Plan, container, decode_declared};
+use crate::plan::{Plan, decode_declared};
 use crate::preserve::normalized;
 use crate::volumes::Volumes;
 
@@ -168,11 +169,8 @@ impl Plan {
         let Some(UnnamedVolumes { volumes, must_be_kept }) = self.unnamed.get(service) else {
             return Ok(());
         };
-        if !volumes.is_empty() && !has_label(spec) {
-            out::note_with_hints(&format!(
-                "warning: service {service} has data in a volume that only its image declares, and \
-                 loses it when a task is restarted\nhint: deploy with --force-recreate to keep it"
-            ));
+        // The tasks are not replaced. Their nodes pass the data on when they are.
+        if !has_label(spec) {
             return Ok(());
         }
 
@@ -191,10 +189,6 @@ impl Plan {
 
     /// Says which services would lose the data in their image's volumes with a node.
     pub(crate) async fn warn_of_image_volumes(&self, client: &Client) {
-        if self.options.dialect != Dialect::Compose {
-            return;
-        }
-
         let volumes = Volumes::list(client).await.unwrap_or_default();
         for service in
             self.stack.services.iter().filter(|s| wants_label(&s.spec) && !is_member(&s.spec))
@@ -221,77 +215,47 @@ async fn adopt(client: &Client, stack: &str, node_id: &str, adoption: &Adoption)
     node.pin(adoption).await
 }
 
-/// One warning for each path of a service that is in an image volume.
-fn data_loss_warnings(service: &compose::Service, volumes: &Volumes) -> Vec<String> {
-    let mounts = container(&service.spec).map_or(&[][..], |container| &container.mounts);
-    let mut nodes_by_path = BTreeMap::<String, Vec<&str>>::new();
-    let mut protected = BTreeMap::new();
-    let mut has_peers = false;
-    for volume in &volumes.0 {
-        let Some(name) = image_volume::parse(&volume.name) else {
-            continue;
-        };
-        let is_declared = mounts.iter().any(|mount| name.is_at(&mount.target));
-        if name.service != service.name || is_declared {
-            continue;
-        }
-
-        let path = name.target().unwrap_or_else(|| volume.name.clone());
-        if let Some(details) = volume.image_volume.as_ref().filter(|details| details.is_protected) {
-            // A replicated one shares all the protection of the volume around it.
-            if details.holds_files && volume.mirror.is_none() {
-                let warning = protection_warning(&service.name, &path, details, volumes);
-                protected.insert(path, warning);
-            }
-        } else if let Some(copy) = volumes.copies(&volume.name).first().copied() {
-            nodes_by_path.entry(path).or_default().push(&copy.hostname);
-            has_peers |= volume.has_peers;
-        }
-    }
-
-    let warning = |(path, mut nodes): (String, Vec<&str>)| {
-        if has_peers {
-            return format!(
-                "warning: service {} waits for its node while {path} holds files, because other \
-                 services may copy from it\nhint: if they form a cluster, give them all the same \
-                 `x-members: NAME`",
-                service.name
-            );
-        }
-
-        nodes.sort_unstable();
-        nodes.dedup();
-        format!(
-            "warning: service {} keeps {path} in a volume that only its image declares; if node {} \
-             is lost, the task starts elsewhere without that data\nhint: to make the task wait for \
-             its node, add the path to the service's volumes",
-            service.name,
-            nodes.join(" or ")
-        )
+/// One warning for each path of a service that is in an image volume, and that would be lost with a
+/// node or prevents a failover.
+fn data_loss_warnings(service: &compose::Service, volumes: &Volumes) -> BTreeSet<String> {
+    let has_replicas = normalized(&service.spec)
+        .is_some_and(|spec| matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. }));
+    let is_own = |volume: &&LocalVolume| {
+        image_volume::parse(&volume.name).is_some_and(|name| name.service == service.name)
     };
-    nodes_by_path.into_iter().map(warning).chain(protected.into_values()).collect()
+
+    let warning = |volume: &LocalVolume| {
+        let path = &volume.image_volume.as_ref()?.path;
+        let risk = describe_risk(volume, has_replicas, volumes)?;
+        Some(format!(
+            "warning: service {} keeps {path} in a volume that only its image declares; {risk}",
+            service.name
+        ))
+    };
+    volumes.0.iter().filter(is_own).filter_map(warning).collect()
 }
 
-/// Says what the protection of an image volume lacks.
-fn protection_warning(
-    service: &str,
-    path: &str,
-    details: &ImageVolume,
+/// Says what the loss of its node would do to an image volume, unless its task just waits.
+fn describe_risk(
+    volume: &LocalVolume,
+    has_replicas: bool,
     volumes: &Volumes,
-) -> String {
-    let mut hint = format!("in a new project, mount the volume for this data at {path}");
-    let consequence = if volumes.is_replicated(&details.outer_volume) {
-        "deploy with x-replicated: false, and then with a size that includes these files"
-            .clone_into(&mut hint);
-        "it is not replicated, so the task cannot fail over"
-    } else if details.has_backups {
-        "it is backed up and restored under its own name"
-    } else {
-        "the task waits for its node, and no backup has these files"
-    };
-    format!(
-        "warning: service {service} keeps {path} in a volume that only its image declares; \
-         {consequence}\nhint: {hint}"
+) -> Option<&'static str> {
+    let details = volume.image_volume.as_ref()?;
+    if !details.holds_files || volume.mirror.is_some() {
+        return None;
+    }
+    if volumes.is_replicated(&details.outer_volume) {
+        return Some(
+            "it is not replicated, so the task cannot fail over\nhint: deploy with x-replicated: \
+             false, and then with a size that includes these files",
+        );
+    }
+
+    let is_awaited = !has_replicas || details.is_protected || volume.has_peers;
+    (!is_awaited && !host_path::is_disposable(&details.path)).then_some(
+        "a replica whose node is lost starts elsewhere without that data\nhint: to make it wait \
+         for its node, add the path to the service's volumes",
     )
 }
 
@@ -313,21 +277,27 @@ fn plan_adoptions(spec: &ServiceSpec, tasks: Vec<InspectedTask>) -> Result<Vec<U
 
 #[cfg(test)]
 mod tests {
-    use wire::swarm::v1::{LocalVolume, MirrorStatus};
+    use wire::swarm::v1::{ImageVolume, MirrorStatus};
 
     use super::*;
 
     #[test]
-    fn the_warning_says_what_the_protection_of_an_image_volume_lacks() {
-        let warning = |has_backups: bool, mirror: Option<MirrorStatus>| {
-            let outer = LocalVolume { name: "data".to_owned(), mirror, ..<_>::default() };
-            let details =
-                ImageVolume { outer_volume: outer.name.clone(), has_backups, ..<_>::default() };
-            protection_warning("db", "/pg/data", &details, &Volumes(vec![outer]))
+    fn only_a_replica_that_fails_over_or_a_prevented_failover_is_a_risk() {
+        let risk = |path: &str, has_replicas: bool, mirror: Option<MirrorStatus>| {
+            let outer = LocalVolume { name: "data".to_owned(), mirror, ..LocalVolume::default() };
+            let details = ImageVolume {
+                path: path.to_owned(),
+                outer_volume: outer.name.clone(),
+                holds_files: true,
+                ..ImageVolume::default()
+            };
+            let inner = LocalVolume { image_volume: Some(details), ..LocalVolume::default() };
+            describe_risk(&inner, has_replicas, &Volumes(vec![outer]))
         };
 
-        assert!(warning(false, None).contains("no backup has these files"));
-        assert!(warning(true, None).contains("restored under its own name"));
-        assert!(warning(true, Some(MirrorStatus::default())).contains("cannot fail over"));
+        assert_eq!([risk("/pg/data", false, None), risk("/var/log", true, None)], [None; 2]);
+        assert!(risk("/pg/data", true, None).unwrap().contains("without that data"));
+        let replicated = Some(MirrorStatus::default());
+        assert!(risk("/pg/data", false, replicated).unwrap().contains("cannot fail over"));
     }
 }

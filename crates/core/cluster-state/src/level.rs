@@ -60,6 +60,7 @@ fn needs_newest_level(object: &Object) -> bool {
         Object::Inventory(inventory) => {
             let mut copies = inventory.replication.copies.values();
             copies.any(|copy| copy.sequence > 0 || copy.is_restored)
+                || !inventory.unnamed.is_empty()
         }
         _ => false,
     }

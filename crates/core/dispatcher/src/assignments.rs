@@ -267,6 +267,7 @@ fn prepare_for_agent(
     update_stop_grace_period(view, task, &mut sent);
     mark_required_volumes(view, task, &mut sent);
     crate::stock_engines::restore_binds(view, task, &mut sent);
+    crate::image_volumes::keep_by_default(view, &mut sent);
     members::add_identity(view, &mut sent);
     crate::image_fallback::mark_image_fallback(view, &mut sent);
     crate::failover::mark_failover(view, &mut sent);

@@ -16,6 +16,7 @@ mod error;
 mod failover;
 mod first_start;
 mod image_fallback;
+mod image_volumes;
 mod input;
 mod labels;
 pub mod limits;

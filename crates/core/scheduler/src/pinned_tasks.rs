@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_state::Change;
+use cluster_state::{Change, State};
 use types::members::is_member;
 use types::shared_network::Role;
-use types::{NodeId, Task, TaskId, TaskState};
+use types::{NodeId, Task, TaskId, TaskState, image_volume};
 
 /// What the latest review of a task depended on. A review decides to which node, if any, the task's
 /// volumes pin it.
@@ -31,9 +31,48 @@ pub(crate) struct PinnedTasks {
     stale: BTreeSet<TaskId>,
     stale_volumes: BTreeSet<String>,
     is_all_stale: bool,
+    /// The claimed image volumes. No spec tells which tasks have one.
+    image_volumes: BTreeSet<String>,
+    /// Those that were claimed since the last plan. Their tasks may be waiting already.
+    new_image_volumes: BTreeSet<String>,
 }
 
 impl PinnedTasks {
+    /// Creates the reviews without any task.
+    pub(crate) fn new(view: &State) -> Self {
+        let claimed = view.claims().iter().map(|claim| &claim.volume);
+        let image_volumes = claimed.filter(|name| image_volume::parse(name).is_some());
+        Self { image_volumes: image_volumes.cloned().collect(), ..Self::default() }
+    }
+
+    /// Marks the waiting tasks whose image volumes were claimed since the last plan.
+    pub(crate) fn mark_new_image_volumes(&mut self, view: &State) {
+        for volume in std::mem::take(&mut self.new_image_volumes) {
+            let Some(name) = image_volume::parse(&volume) else { continue };
+            for service in view.services().by_name(name.service) {
+                for task in view.tasks().of_slot(service.id, name.slot) {
+                    if self.awaits_review(task) {
+                        self.stale.insert(task.id);
+                    }
+                }
+            }
+        }
+    }
+
+    fn awaits_review(&self, task: &Task) -> bool {
+        is_waiting(task) && (volume_claims::needs_review(task) || self.has_image_volume(task))
+    }
+
+    fn has_image_volume(&self, task: &Task) -> bool {
+        if self.image_volumes.is_empty() || !image_volume::are_kept(&task.service_spec) {
+            return false;
+        }
+
+        let prefix = image_volume::slot_prefix(&task.service_annotations().name, task.slot);
+        let next = self.image_volumes.range(prefix.clone()..).next();
+        next.is_some_and(|name| name.starts_with(&prefix))
+    }
+
     /// Whether no task with named volumes waits.
     pub(crate) fn is_empty(&self) -> bool {
         self.reviews.is_empty() && self.stale.is_empty()
@@ -41,13 +80,23 @@ impl PinnedTasks {
 
     /// Applies a change to any object other than a task.
     pub(crate) fn observe(&mut self, change: &Change) {
+        if let Change::Claim(diff) = change
+            && image_volume::parse(&diff.latest().volume).is_some()
+        {
+            let volume = &diff.latest().volume;
+            if diff.new.is_none() {
+                self.image_volumes.remove(volume);
+            } else if self.image_volumes.insert(volume.clone()) {
+                self.new_image_volumes.insert(volume.clone());
+            }
+        }
         if self.reviews.is_empty() {
             return;
         }
 
         match change {
             // No review knows of an image volume before it is claimed.
-            Change::Claim(diff) if types::image_volume::parse(&diff.latest().volume).is_some() => {
+            Change::Claim(diff) if image_volume::parse(&diff.latest().volume).is_some() => {
                 self.is_all_stale = true;
             }
             Change::Claim(diff) => {
@@ -71,7 +120,7 @@ impl PinnedTasks {
                 self.is_all_stale |= specs.any(|spec| {
                     volume_claims::named_volumes(spec).next().is_some()
                         || Role::of(spec).is_some()
-                        || types::image_volume::are_kept(spec)
+                        || image_volume::are_kept(spec)
                         || is_member(spec)
                 });
 
@@ -93,12 +142,12 @@ impl PinnedTasks {
             && old.or(new).is_some_and(|task| is_member(&task.service_spec));
 
         if let Some(task) = new
-            && awaits_review(task)
+            && self.awaits_review(task)
         {
             self.stale.insert(task.id);
         } else if let Some(task) = old
             && !self.is_empty()
-            && awaits_review(task)
+            && is_waiting(task)
         {
             self.stale.remove(&task.id);
             self.forget(task.id);
@@ -156,8 +205,6 @@ impl PinnedTasks {
     }
 }
 
-fn awaits_review(task: &Task) -> bool {
-    task.status.state == TaskState::Pending
-        && task.desired_state < TaskState::Shutdown
-        && volume_claims::needs_review(task)
+fn is_waiting(task: &Task) -> bool {
+    task.status.state == TaskState::Pending && task.desired_state < TaskState::Shutdown
 }

@@ -116,7 +116,7 @@ impl Scheduler {
             classes: Classes::default(),
             ranking_cache: RankingCache::default(),
             queue: Queue::default(),
-            pins: PinnedTasks::default(),
+            pins: PinnedTasks::new(view),
             failures: Failures::default(),
             avoided: AvoidedNodes::new(view),
             waiting: BTreeSet::new(),
@@ -851,9 +851,7 @@ impl<'a> Cycle<'a> {
 
         let guards = [Guard::task(task), Guard::node(node)];
         let assign = Action::Assign { task: task.id, node: node.id, generic, volumes: Vec::new() };
-        if !volume_claims::needs_review(task) {
-            self.plan.push(Step { guards: guards.into(), actions: [assign].into() });
-        } else if let Some(mut step) = self.claim_step(task, node.id) {
+        if let Some(mut step) = self.claim_step(task, node.id) {
             step.guards.extend(guards);
             step.actions.push(assign);
             self.plan.push(step);

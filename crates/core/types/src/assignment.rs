@@ -30,6 +30,9 @@ const EARLY_CHECKS_LABEL: &str = "swarmd.early-checks";
 /// The service label of [`Order::RequireImageVolumes`], with the names, separated by commas.
 const REQUIRED_VOLUMES_LABEL: &str = "swarmd.required-volumes";
 
+/// The service label of [`Order::KeepImageVolumes`], with an empty value.
+const KEEP_IMAGE_VOLUMES_LABEL: &str = "swarmd.keep-image-volumes";
+
 /// The container label of [`Order::Member`], with the name. The container has it too.
 pub const MEMBER_LABEL: &str = "swarmd.member";
 
@@ -73,6 +76,9 @@ pub enum Order<'a> {
     RequireVolume(&'a str),
     /// The node must not create the [image volumes](crate::image_volume) with these names.
     RequireImageVolumes(&'a [String]),
+    /// The node names the [image volumes](crate::image_volume) that may get lasting data, although
+    /// the spec does not ask for that.
+    KeepImageVolumes,
     /// The task takes over from a lost node, so its first health check does not wait an interval.
     CheckHealthEarly,
     /// The mounts with this source may use a local volume, although they ask for replication.
@@ -118,6 +124,9 @@ impl Order<'_> {
             Self::RequireImageVolumes(names) => {
                 spec.annotations.labels.insert(REQUIRED_VOLUMES_LABEL.to_owned(), names.join(","));
             }
+            Self::KeepImageVolumes => {
+                spec.annotations.labels.insert(KEEP_IMAGE_VOLUMES_LABEL.to_owned(), String::new());
+            }
             Self::CheckHealthEarly => {
                 spec.annotations.labels.insert(EARLY_CHECKS_LABEL.to_owned(), String::new());
             }
@@ -146,6 +155,15 @@ pub fn required_image_volumes(assignment: &Task) -> Vec<&str> {
     let prefix = crate::image_volume::slot_prefix(&service.name, assignment.slot);
     let names = service.labels.get(REQUIRED_VOLUMES_LABEL).map_or("", String::as_str);
     names.split(',').filter(|name| name.starts_with(&prefix)).collect()
+}
+
+/// Whether the node names a task's image volumes, because of its spec or of
+/// [`Order::KeepImageVolumes`]. A user can set that label too, so it counts only where the leader
+/// would give it.
+pub fn keeps_image_volumes(assignment: &Task) -> bool {
+    let spec = &assignment.service_spec;
+    let is_ordered = spec.annotations.labels.contains_key(KEEP_IMAGE_VOLUMES_LABEL);
+    crate::image_volume::are_asked_for(spec) || (is_ordered && crate::image_volume::are_kept(spec))
 }
 
 /// Reads [`Order::WriteBeside`].

@@ -19,6 +19,9 @@ pub const EXPIRING_TOKENS: u32 = 8;
 /// The leader decides where the ports are open that a compose file leaves to the defaults.
 pub const PORT_DEFAULTS: u32 = 8;
 
+/// A task waits for the data that it has written, whichever client has deployed it.
+pub const WAITING_TASKS: u32 = 8;
+
 /// The cluster label that holds the [`LevelPolicy`].
 pub const POLICY_LABEL: &str = "swarmd.feature-level";
 

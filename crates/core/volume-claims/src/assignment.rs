@@ -5,7 +5,7 @@ use types::data_history::DataHistory;
 use types::{Claim, ClaimId, Entropy, NodeId, Task};
 
 use crate::generations::{Data, next_generation};
-use crate::image_data::ImageData;
+use crate::image::has_lasting_files;
 use crate::mounts::{VolumeUse, uses};
 
 /// The maximum length of `Claim::left_on`, the nodes on which a claim left data when it moved. The
@@ -78,9 +78,8 @@ fn after_assignment(
 
     // The claim moves. Remember where it leaves data that a task depended on.
     next.left_on.retain(|earlier| *earlier != node);
-    // A protected image volume is left only while it is empty. A record would stop its backups.
-    let was_empty =
-        ImageData::of(view, claim).is_some_and(|data| data.is_protected() && !data.holds_files);
+    // An image volume without lasting files leaves nothing behind. A record would stop its backups.
+    let was_empty = used.is_image() && !has_lasting_files(view, claim);
     if claim.pinned && claim.created && !was_empty && next.left_on.len() < LEFT_ON_MAX {
         next.left_on.push(claim.node);
     }

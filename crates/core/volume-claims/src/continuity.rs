@@ -88,9 +88,11 @@ pub fn keep_image_volumes(
     wanted: &mut ServiceSpec,
     author: Author<'_>,
 ) {
-    // A member keeps them without the label, and adding it would replace the tasks.
+    // Adding the label would replace the tasks. A member needs none, and neither does a service that
+    // has relied on the default so far.
     let has_label = current.task.container().is_some_and(image_volume::are_kept_by);
-    if !has_label && image_volume::are_kept(wanted) {
+    let keeps_default = !image_volume::are_asked_for(current) && image_volume::are_kept(wanted);
+    if keeps_default || (!has_label && image_volume::are_asked_for(wanted)) {
         return;
     }
     let Some(container) = wanted.task.container_mut() else {
@@ -101,7 +103,7 @@ pub fn keep_image_volumes(
     let keeps_label = match author {
         Author::FullClient => !is_stated && crate::has_image_volumes(state, current),
         // A node may not have reported its volumes yet.
-        Author::LimitedClient => !is_stated && image_volume::are_kept(current),
+        Author::LimitedClient => !is_stated && image_volume::are_asked_for(current),
         Author::Rollback { .. } => crate::has_image_volumes(state, current),
     };
     if keeps_label {

@@ -1,14 +1,17 @@
 //! The claims of volumes that only an image declares (see [`types::image_volume`]).
 //!
-//! Such a volume is claimed once its node reports it. Its task then waits for that node, like a
-//! task with a pinned volume, unless the node is lost: the task then starts elsewhere without the
-//! data, and the claim follows it. A task keeps waiting for files that are protected (see
-//! [`ImageData`]), or that its [`peers`] may copy from.
+//! Such a volume is claimed once its node reports it. When a task has written to it, the task waits
+//! for that node, like a task with a pinned volume. Temporary files, caches and logs do not count.
+//! One of several replicas gives up a lost node: it starts elsewhere without the data, and the claim
+//! follows it. Even a replica keeps waiting for files that are protected (see [`ImageData`]), or
+//! that its [`peers`] may copy from.
 
 use cluster_state::{Action, Guard, State, Step};
 use types::container::{Mount, MountKind};
 use types::image_volume::{self, are_kept};
-use types::{Availability, Claim, ClaimId, Entropy, NodeId, ServiceSpec, Task};
+use types::{
+    Availability, Claim, ClaimId, Entropy, NodeId, ServiceMode, ServiceSpec, Task, host_path,
+};
 
 use crate::binding::holders;
 use crate::copies::FIRST_COPY;
@@ -16,6 +19,7 @@ use crate::image_data::{ImageData, asks_for_replication};
 use crate::keeper::had_container;
 use crate::mounts::{VolumeUse, has_claims};
 use crate::peers;
+use crate::unpinned::last_run;
 
 /// Stands for the mount of an image volume, which no spec has.
 static MOUNT: Mount = Mount {
@@ -39,6 +43,11 @@ impl VolumeUse<'_> {
 /// Whether the tasks of a spec may have claims, for their mounts or for their image's volumes.
 pub fn may_have_claims(spec: &ServiceSpec) -> bool {
     has_claims(spec) || (!spec.mode.is_global() && are_kept(spec))
+}
+
+/// Whether a spec asks to keep its image volumes, or has some that it keeps by default.
+pub fn may_have_image_volumes(view: &State, spec: &ServiceSpec) -> bool {
+    image_volume::are_asked_for(spec) || has_image_volumes(view, spec)
 }
 
 /// Whether a node has an image volume that the tasks of this spec would use.
@@ -102,7 +111,7 @@ fn prefix_of(task: &Task) -> Option<String> {
         .then(|| image_volume::slot_prefix(&spec.annotations.name, task.slot))
 }
 
-/// Whether tasks give up the image volumes on a node. A node that was drained before it went down
+/// Whether replicas give up the image volumes on a node. A node that was drained before it went down
 /// is in maintenance, and its tasks keep waiting for it.
 fn is_given_up(view: &State, node: NodeId) -> bool {
     let is_drained = view
@@ -112,10 +121,10 @@ fn is_given_up(view: &State, node: NodeId) -> bool {
     view.is_node_lost(node) && !is_drained
 }
 
-/// Whether a task must not start without an image volume, because it is protected or because the
-/// task's peers would copy the empty one. A volume counts as holding files unless its node has
-/// reported that it has none. That report may be older than the first file, so it does not count
-/// where no write may be lost: in a set, and where the volume is replicated or is meant to be.
+/// Whether a task must not start without an image volume, even if its node is lost. A volume counts
+/// as holding files unless its node has reported that it has none. That report may be older than
+/// the first file, so it does not count where no write may be lost: in a set, and where the volume
+/// is replicated or is meant to be.
 pub fn is_awaited(view: &State, claim: &Claim) -> bool {
     let service = image_volume::parse(&claim.volume)
         .and_then(|name| view.services().by_name(name.service).next());
@@ -126,8 +135,37 @@ pub fn is_awaited(view: &State, claim: &Claim) -> bool {
         return true;
     }
 
+    let Some(data) = ImageData::of(view, claim).filter(|data| data.holds_files) else {
+        return false;
+    };
+    let has_replicas = matches!(data.spec.mode, ServiceMode::Replicated { replicas: 2.. });
+    data.is_protected()
+        || (has_lasting_files(view, claim)
+            && (!has_replicas || peers::may_copy_from(view, &claim.volume)))
+}
+
+/// Whether a task may have written to an image volume that is not meant for temporary files, caches
+/// or logs.
+pub fn has_lasting_files(view: &State, claim: &Claim) -> bool {
+    let path = image_volume::parse(&claim.volume).and_then(|name| name.target());
+    !has_no_files(view, claim) && !path.is_some_and(|path| host_path::is_disposable(&path))
+}
+
+/// Whether the data of a claim is still in an anonymous volume, from which only the next container
+/// on its node can take it.
+pub fn is_unnamed(view: &State, claim: &Claim) -> bool {
+    let inventory = view.inventories().get(claim.node);
+    inventory.is_some_and(|inventory| inventory.unnamed.contains(&claim.volume))
+}
+
+/// Whether a task waits for the node of one of its image volumes.
+fn waits(view: &State, task: &Task, claim: &Claim) -> bool {
+    if types::members::is_member(&task.service_spec) || is_awaited(view, claim) {
+        return true;
+    }
+
     let is_protected = || ImageData::of(view, claim).is_some_and(|data| data.is_protected());
-    !has_no_files(view, claim) && (is_protected() || peers::may_copy_from(view, &claim.volume))
+    !is_given_up(view, claim.node) && (has_lasting_files(view, claim) || is_protected())
 }
 
 /// Whether a task must not start before its image volume has a claim. A failover waits only for
@@ -143,11 +181,12 @@ pub(crate) fn is_unreported(view: &State, claim: &Claim) -> bool {
     view.inventories().get(claim.node).is_some_and(|inventory| !inventory.contains(&claim.volume))
 }
 
-/// Whether the node of a claim has reported that the volume is empty, or has never had it.
+/// Whether the node of a claim has reported that no task has written to the volume, or has never
+/// had it.
 pub(crate) fn has_no_files(view: &State, claim: &Claim) -> bool {
     let inventory = view.inventories().get(claim.node);
-    inventory.is_some_and(|inventory| inventory.empty.contains(&claim.volume))
-        || (!claim.created && is_unreported(view, claim))
+    let is_empty = inventory.is_some_and(|inventory| inventory.empty.contains(&claim.volume));
+    (is_empty || (!claim.created && is_unreported(view, claim))) && !is_unnamed(view, claim)
 }
 
 /// The claimed image volumes of a task.
@@ -164,9 +203,7 @@ pub(crate) fn uses(view: &State, task: &Task) -> Vec<VolumeUse<'static>> {
             slot: Some(claim.slot),
             is_per_slot: true,
             is_sole: true,
-            waits: !is_given_up(view, claim.node)
-                || is_awaited(view, claim)
-                || types::members::is_member(&task.service_spec),
+            waits: waits(view, task, claim),
             is_external: false,
         })
         .collect()
@@ -200,15 +237,21 @@ pub(crate) fn first_claims(
         return Vec::new();
     };
 
+    // The node of an earlier task may still have that task's container, with outdated data.
+    let is_last_run = || last_run(view, task, None).is_some_and(|last| last.id == task.id);
+    let inventory = view.inventories().get(node);
+    let unnamed = inventory.into_iter().flat_map(|inventory| &inventory.unnamed);
+    let unnamed = unnamed.filter(|name| name.starts_with(&prefix) && is_last_run());
+
     let mut steps = Vec::new();
-    for name in reported_volumes(view, node, &prefix) {
+    for name in reported_volumes(view, node, &prefix).chain(unnamed) {
         if !is_mounted(&task.service_spec, name) || view.claims_of(name).next().is_some() {
             continue;
         }
 
         let claim = Claim {
             pinned: true,
-            created: true,
+            created: inventory.is_some_and(|inventory| inventory.contains(name)),
             ..Claim::new(ClaimId::random(entropy), name, FIRST_COPY, node)
         };
         let create = Action::Create(claim.into());

@@ -25,7 +25,7 @@ pub struct ImageData<'a> {
     pub path: Option<String>,
     /// The innermost writable mount of which the volume covers a part.
     pub outer: Option<&'a Mount>,
-    /// False only if the node has reported that the volume has no files, or has never had it.
+    /// False only if the node has reported that no task has written to it, or has never had it.
     pub holds_files: bool,
     /// Whether it is in a replication group, or its service asks for that.
     is_replicated: bool,

@@ -62,7 +62,8 @@ pub use generations::{
 };
 pub use groups::{Group, Groups, single_namespace};
 pub use image::{
-    filled_image_volumes, has_image_volumes, is_awaited, may_have_claims, needs_first_claim,
+    filled_image_volumes, has_image_volumes, has_lasting_files, is_awaited, is_unnamed,
+    may_have_claims, may_have_image_volumes, needs_first_claim,
 };
 pub use image_data::{ImageData, project_backup};
 pub use keeper::ClaimKeeper;

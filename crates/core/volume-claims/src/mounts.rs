@@ -65,7 +65,7 @@ pub fn has_single_copy(spec: &ServiceSpec) -> bool {
 }
 
 /// Whether its data, or that of the members of its network namespace, may decide the node of a
-/// task.
+/// task. Only the claims tell that of the image volumes that a task keeps by default.
 pub fn needs_review(task: &Task) -> bool {
     let spec = &task.service_spec;
     if task.service_id.is_none() || spec.mode.is_global() {
@@ -74,7 +74,7 @@ pub fn needs_review(task: &Task) -> bool {
 
     named_volumes(spec).next().is_some()
         || unpinned_paths(spec).next().is_some()
-        || types::image_volume::are_kept(spec)
+        || types::image_volume::are_asked_for(spec)
         || is_member(spec)
         || types::shared_network::is_owner(spec)
 }
@@ -105,7 +105,8 @@ pub fn is_claimable(mount: &Mount) -> bool {
 /// The named volumes of a task, under the number of replicas that its service has now.
 pub fn uses<'a>(view: &State, task: &'a Task) -> Vec<VolumeUse<'a>> {
     if !needs_review(task) {
-        return Vec::new();
+        let may_have_claims = task.service_id.is_some() && !view.claims().is_empty();
+        return if may_have_claims { crate::image::uses(view, task) } else { Vec::new() };
     }
 
     let service = task.service_id.and_then(|id| view.services().get(id));

@@ -2,6 +2,7 @@
 
 mod claims;
 mod groups;
+mod image_volumes;
 mod placement;
 mod sole_writers;
 

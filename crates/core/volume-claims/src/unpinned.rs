@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use cluster_state::State;
 use types::container::{Mount, MountKind};
-use types::{NodeId, ServiceSpec, Task, host_path};
+use types::{NodeId, ServiceSpec, Task, TaskId, host_path};
 
 use crate::keeper::had_container;
 
@@ -40,12 +40,20 @@ pub(crate) fn last_node(view: &State, task: &Task) -> Option<NodeId> {
         return None;
     }
 
-    let predecessor = view
-        .tasks()
+    last_run(view, task, Some(task.id))?.node_id
+}
+
+/// The last task of a task's slot that had a container, apart from `excluded`.
+pub(crate) fn last_run<'a>(
+    view: &'a State,
+    task: &Task,
+    excluded: Option<TaskId>,
+) -> Option<&'a Task> {
+    view.tasks()
         .of_slot(task.service_id?, task.slot)
-        .filter(|other| other.id != task.id && had_container(other))
-        .max_by_key(|other| (other.meta.created_at, other.meta.version))?;
-    predecessor.node_id
+        .filter(|other| Some(other.id) != excluded && had_container(other))
+        .max_by_key(|other| (other.meta.created_at, other.meta.version))
+        .map(|other| &**other)
 }
 
 /// The nodes on which tasks have written to the host path of this volume name without a claim.

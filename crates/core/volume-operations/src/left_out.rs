@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use types::container::{Mount, MountKind};
-use types::{Service, host_path, image_volume};
+use types::{Claim, Service, host_path, image_volume};
 use volume_claims::continuity::{node_path, written_mounts};
-use volume_claims::{default_backups, named_volumes};
+use volume_claims::{ImageData, default_backups, named_volumes};
 
 use crate::defaults::services;
 use crate::health::{BackupProblem, BackupStatus};
@@ -41,7 +41,8 @@ pub(crate) fn statuses(view: &State, known: &[BackupStatus]) -> Vec<BackupStatus
 
     let mut statuses = BTreeMap::new();
     for service in services(view) {
-        for gap in mount_gaps(view, service).into_iter().chain(image_gaps(view, service)) {
+        let of_image = image_gaps(view, service).into_iter().chain(unnamed_gaps(view, service));
+        for gap in mount_gaps(view, service).into_iter().chain(of_image) {
             if !settled.contains(gap.volume.as_str()) {
                 let entry = statuses.entry(gap.volume.clone());
                 entry.or_insert_with(|| status(gap, service, target.name()));
@@ -103,6 +104,23 @@ fn image_gaps(view: &State, service: &Service) -> Vec<Gap> {
         })
     };
     volume_claims::filled_image_volumes(view, spec).into_iter().filter_map(gap).collect()
+}
+
+/// Returns the image volumes whose data is still in an anonymous volume.
+fn unnamed_gaps(view: &State, service: &Service) -> Vec<Gap> {
+    let prefix = image_volume::service_prefix(&service.spec.annotations.name);
+    let gap = |claim: &Claim| {
+        let data = ImageData::of(view, claim)?;
+        let is_left_out =
+            volume_claims::is_unnamed(view, claim) && default_backups::are_wanted_for_image(&data);
+        is_left_out.then(|| Gap {
+            volume: claim.volume.clone(),
+            path: data.path.unwrap_or_default(),
+            cause: "it is in an anonymous volume",
+            remedy: "replace the task, which gives the volume a name and keeps its data",
+        })
+    };
+    view.claims_with_prefix(&prefix).filter_map(|claim| gap(claim)).collect()
 }
 
 fn status(

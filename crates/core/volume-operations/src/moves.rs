@@ -174,6 +174,10 @@ fn check_source(view: &State, moved: &Move) -> Result<()> {
     }
     for claim in stored_claims(view, moved) {
         check_current(view, claim)?;
+        if volume_claims::is_unnamed(view, claim) {
+            let cause = format!("the data of {:?} is still in an anonymous volume", claim.volume);
+            return Err(Refusal::new(cause, "replace its task first, which keeps the data"));
+        }
     }
 
     let source = view.nodes().get(moved.from);

@@ -23,6 +23,11 @@ pub(crate) fn demand(
     siblings: &[VolumeUse<'_>],
 ) -> Option<Replication> {
     let claim = view.claim(volume, FIRST_COPY)?;
+    // A conversion would find none of its files.
+    if volume_claims::is_unnamed(view, claim) {
+        return None;
+    }
+
     let data = ImageData::of(view, claim)?;
     let wanted = match data.outer {
         Some(outer) => outer.replication()?,

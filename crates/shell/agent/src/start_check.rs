@@ -50,7 +50,7 @@ pub(crate) async fn check(
     let LocalData { homes, image_volumes, empty, may_exist } =
         find_local_data(volumes, run).await?;
     // If the listing of image volumes has failed, the leader still has their reported records.
-    if homes.is_empty() && !image_volume::are_kept(&run.task.service_spec) {
+    if homes.is_empty() && !types::assignment::keeps_image_volumes(&run.task) {
         return Ok(());
     }
 
@@ -127,7 +127,7 @@ fn claimable_names(volumes: &[Volume]) -> Vec<String> {
 /// The volumes that only the task's image declares, or `None` if the listing fails. Most tasks have
 /// none, so a broken volume plugin must not hold them back while a leader answers.
 async fn image_volumes(volumes: &dyn Volumes, run: &TaskRun) -> Option<Vec<Volume>> {
-    if !image_volume::are_kept(&run.task.service_spec) {
+    if !types::assignment::keeps_image_volumes(&run.task) {
         return Some(Vec::new());
     }
 

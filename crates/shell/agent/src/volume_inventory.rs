@@ -26,6 +26,12 @@ const REFRESH_PERIOD: Duration = Duration::from_secs(60);
 /// hang.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The interval at which the containers are searched for data in anonymous volumes.
+const UNNAMED_PERIOD: Duration = Duration::from_secs(15);
+
+/// A volume with more files of its image counts as written, because it is read at every poll.
+const IMAGE_FILES_MAX: u64 = 10_000;
+
 /// How long the engine may delay a session with the question of which volumes are in use.
 const IN_USE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -70,8 +76,19 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
     let mut last_writes = LastWrites::default();
     let mut recorded_numbers = Vec::new();
     let mut empty_backups = Vec::new();
+    let mut unnamed = Vec::new();
+    let mut next_search = Instant::now();
 
     loop {
+        // This precedes the listing, so that a volume that gets its name is in one of the two.
+        if next_search <= Instant::now()
+            && let Ok(Ok(found)) = timeout(LIST_TIMEOUT, volumes.unnamed_image_volumes()).await
+        {
+            unnamed = found;
+            unnamed.truncate(INVENTORY_NAMES_MAX);
+            next_search = Instant::now() + UNNAMED_PERIOD;
+        }
+
         let Ok(Ok(mut list)) = timeout(LIST_TIMEOUT, volumes.list()).await else {
             sleep(POLL_PERIOD).await;
             continue;
@@ -88,6 +105,7 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
             begins_session: last_report.is_none(),
             in_use: in_use.clone(),
             empty: empty_image_volumes(&list).await,
+            unnamed: unnamed.clone(),
             ..build_inventory(list)
         };
 
@@ -95,7 +113,8 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
             last.inventory == inventory && last.sent_at.elapsed() < REFRESH_PERIOD
         });
         // A node with local volumes always reports, because the answer has their generations.
-        if !homes.is_empty() || !is_known {
+        // The leader stores unnamed volumes only once the feature level has risen.
+        if !homes.is_empty() || !unnamed.is_empty() || !is_known {
             match client.report(inventory.clone()).await {
                 Ok(answer) => {
                     let inventory = ReportVolumesRequest { begins_session: false, ..inventory };
@@ -118,8 +137,8 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
     }
 }
 
-/// Returns the sorted names of the image volumes that hold no file. One that cannot be read, as
-/// with a remote engine, may hold files.
+/// Returns the sorted names of the image volumes in which no task has written a file. One that
+/// cannot be read, as with a remote engine, may have such files.
 async fn empty_image_volumes(volumes: &[Volume]) -> Vec<String> {
     let mut directories = BTreeMap::new();
     for volume in volumes.iter().filter(|volume| types::image_volume::parse(&volume.name).is_some())
@@ -133,7 +152,7 @@ async fn empty_image_volumes(volumes: &[Volume]) -> Vec<String> {
     }
 
     let search = tokio::task::spawn_blocking(move || {
-        directories.retain(|_, path| !executor::volume_files::may_hold_files(path));
+        directories.retain(|_, path| !executor::image_files::may_be_written(path, IMAGE_FILES_MAX));
         directories.into_keys().collect()
     });
     search.await.unwrap_or_default()

@@ -214,6 +214,10 @@ impl Volumes for LazyDockerExecutor {
         Box::pin(async { self.get_volumes().await?.list().await })
     }
 
+    fn unnamed_image_volumes(&self) -> BoxFuture<'_, Result<Vec<String>, ExecError>> {
+        Box::pin(async { self.get_volumes().await?.unnamed_image_volumes().await })
+    }
+
     fn changed(&self) -> BoxFuture<'_, ()> {
         match self.connected.get() {
             Some(docker) => docker.engine.changed(),

@@ -309,6 +309,7 @@ impl Lifecycle {
 
         let empty_volumes = Box::pin(EmptyVolumes::of(&self.engine, &body)).await;
         let created = Box::pin(self.create_container(run, body, has_image_volumes)).await?;
+        Box::pin(self.record_image_files(run, empty_volumes.names())).await;
         Box::pin(empty_volumes.sync_filled(&self.engine)).await;
         Ok(created)
     }
@@ -395,8 +396,8 @@ impl Lifecycle {
         let entry = self.tasks.entry(run.id());
         let never_ran = entry.observed().never_ran;
         let started_now = match self.start_exclusively(run).await {
-            // `docker container prune` removes containers that are waiting to start, and so does
-            // `check_owner`.
+            // `docker container prune` removes containers that are waiting to start, and so do
+            // `check_owner` and `refresh_image_volumes`.
             Err(ExecError::NotFound(_)) if never_ran || entry.observed().never_ran => {
                 Box::pin(self.prepare(run)).await?;
                 self.start_exclusively(run).await?
@@ -491,6 +492,7 @@ impl Lifecycle {
 
         let mounts = executor::expand(run)?.mounts;
         let cleared = Box::pin(writers::check(&self.engine, run, &mounts)).await?;
+        Box::pin(self.refresh_image_volumes(run, entry)).await?;
         Box::pin(self.check_owner(run, entry)).await?;
         self.networks.ready(run).await?;
         let _networks_held = self.networks.ensure_created(&self.engine, run).await?;

@@ -13,7 +13,9 @@ pub(crate) mod host_path;
 pub(crate) mod image;
 pub(crate) mod joining;
 pub(crate) mod operations;
+pub(crate) mod refresh;
 pub(crate) mod seed;
+pub(crate) mod unnamed;
 mod unpack;
 pub(crate) mod writers;
 

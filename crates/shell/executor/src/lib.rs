@@ -26,6 +26,7 @@ mod engine_request;
 pub mod engineless;
 mod error;
 mod expand;
+pub mod image_files;
 mod images;
 mod labels;
 mod log;

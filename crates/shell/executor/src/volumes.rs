@@ -16,6 +16,12 @@ pub trait Volumes: Send + Sync {
     /// Lists the named volumes, in any order. Anonymous volumes are omitted.
     fn list(&self) -> BoxFuture<'_, Result<Vec<Volume>, ExecError>>;
 
+    /// Returns the sorted future names of the anonymous volumes in which the last container of a
+    /// slot has written data. See [`types::image_volume`].
+    fn unnamed_image_volumes(&self) -> BoxFuture<'_, Result<Vec<String>, ExecError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
     /// Completes when a task has created a volume that the managers should learn of at once.
     fn changed(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::pending())

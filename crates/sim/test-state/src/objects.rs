@@ -48,6 +48,7 @@ impl World {
             local: BTreeSet::new(),
             shared: BTreeSet::new(),
             empty: BTreeSet::new(),
+            unnamed: BTreeSet::new(),
             is_disk_full: false,
             generations: ReportedGenerations { epoch: self.state.epoch(), ..Default::default() },
             replication: NodeReport::default(),

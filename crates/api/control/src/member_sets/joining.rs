@@ -138,5 +138,6 @@ fn may_have_anonymous_volumes(state: &State, service: &Service) -> bool {
 
 /// Whether every writable volume of a task with this spec has a name.
 fn has_only_named_volumes(spec: &ServiceSpec) -> bool {
-    image_volume::are_kept(spec) && !mounts_of(spec).iter().any(Mount::is_writable_anonymous_volume)
+    image_volume::are_asked_for(spec)
+        && !mounts_of(spec).iter().any(Mount::is_writable_anonymous_volume)
 }

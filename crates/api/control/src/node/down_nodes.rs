@@ -165,6 +165,7 @@ mod tests {
             local: local.iter().map(|name| (*name).to_owned()).collect(),
             shared: ["nfs".to_owned()].into(),
             empty: std::collections::BTreeSet::new(),
+            unnamed: std::collections::BTreeSet::new(),
             is_disk_full: false,
             replication: <_>::default(),
             generations: <_>::default(),

@@ -26,7 +26,9 @@ pub(crate) fn check(
 ) -> Result<()> {
     crate::member_sets::check::check(state, old, spec, mode).map_err(super::backup::refused)?;
     super::databases::check(state, old.map(|old| &*old.spec), spec)?;
-    if volume_claims::named_volumes(spec).next().is_none() && !types::image_volume::are_kept(spec) {
+    if volume_claims::named_volumes(spec).next().is_none()
+        && !volume_claims::may_have_image_volumes(state, spec)
+    {
         return Ok(());
     }
 
@@ -270,7 +272,7 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
         .map(|claim| claim.volume.as_str())
         .collect();
     if state.is_node_lost(node.id) {
-        // Most tasks do not wait for an image volume on a node that is down.
+        // Not every task waits for an image volume on a node that is down.
         names.retain(|name| {
             types::image_volume::parse(name).is_none_or(|name| {
                 let mut owners = state.services().by_name(name.service);

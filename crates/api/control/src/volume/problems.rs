@@ -318,6 +318,7 @@ mod tests {
                 local: <_>::default(),
                 shared: <_>::default(),
                 empty: std::collections::BTreeSet::new(),
+                unnamed: std::collections::BTreeSet::new(),
                 is_disk_full: false,
                 replication: <_>::default(),
                 generations: <_>::default(),

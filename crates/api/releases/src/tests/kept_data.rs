@@ -219,7 +219,7 @@ fn an_image_volume_is_kept_unless_a_mount_hides_it() {
     shop.0.act(Action::Create(claim.into())).unwrap();
 
     shop.deploy(&[web()]);
-    assert!(image_volume::are_kept(&shop.service("web").unwrap().spec));
+    assert!(image_volume::are_asked_for(&shop.service("web").unwrap().spec));
 
     shop.deploy(&[with_volume(web(), "data")]);
     assert!(shop.newest_notes().ends_with(&format!("stays behind in volume {name}")));

@@ -49,11 +49,11 @@ fn peers_get_a_node_each() {
 }
 
 #[test]
-fn only_a_peer_with_files_waits_for_its_image_volume() {
+fn only_a_task_with_files_waits_for_its_image_volume() {
     for (argument, is_empty, waits) in [
         ("redis://shop_a.shop_default", false, true),
         ("redis://shop_a.shop_default", true, false),
-        ("--save", false, false),
+        ("--save", false, true),
     ] {
         let mut shop = uneven_shop();
         shop.deploy(&[redis("a", "--save"), redis("b", argument)]);

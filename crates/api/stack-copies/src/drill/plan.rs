@@ -262,7 +262,7 @@ impl Planner<'_> {
         labels.retain(|key, _| !key.to_ascii_lowercase().starts_with("traefik."));
         labels.extend(self.stack_labels());
         labels.insert(PARENT_LABEL.to_owned(), self.parent.to_owned());
-        if image_volume::are_kept(&original.spec) {
+        if image_volume::are_asked_for(&original.spec) {
             labels.insert(image_volume::LABEL.to_owned(), "true".to_owned());
         }
 

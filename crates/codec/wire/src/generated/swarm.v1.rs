@@ -1644,6 +1644,8 @@ pub struct InventoryRecord {
     pub shared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "910")]
     pub empty: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "1820")]
+    pub unnamed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "50")]
     pub disk_full: bool,
     #[prost(message, repeated, tag = "230")]
@@ -9443,9 +9445,12 @@ pub struct ReportVolumesRequest {
     /// Volumes of plugins or with options.
     #[prost(string, repeated, tag = "2")]
     pub shared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The local volumes that only an image declares, and that hold no file.
+    /// The local volumes that only an image declares, and in which no task has written a file.
     #[prost(string, repeated, tag = "910")]
     pub empty: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The future names of the anonymous volumes in which the last containers of slots have data.
+    #[prost(string, repeated, tag = "1820")]
+    pub unnamed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The disk that holds the engine's images and volumes is almost full.
     #[prost(bool, tag = "50")]
     pub disk_full: bool,

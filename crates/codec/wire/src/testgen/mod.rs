@@ -352,6 +352,7 @@ impl Gen {
             local: self.texts().into_iter().collect(),
             shared: self.texts().into_iter().collect(),
             empty: self.texts().into_iter().collect(),
+            unnamed: self.texts().into_iter().collect(),
             is_disk_full: self.pick(&[false, true]),
             generations: self.generations(),
             replication: self.replication_report(),

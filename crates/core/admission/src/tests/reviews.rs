@@ -82,15 +82,12 @@ fn a_mount_that_stays_against_the_file_is_named_after_the_losses() {
 }
 
 #[test]
-fn the_volume_of_an_image_is_named_when_it_is_kept_or_left() {
+fn the_volume_of_an_image_is_named_only_when_it_is_left() {
     let name = image_volume::name("db", 1, "/data");
     let mut world = running(from_compose(service("db", [])));
     world.add_claim(&name, 1, 1);
 
-    assert_eq!(
-        told(&world, &service("db", []), Author::LimitedClient),
-        [format!("service db: /data keeps its data in volume {name}")]
-    );
+    assert_eq!(told(&world, &service("db", []), Author::LimitedClient), [""; 0]);
     assert_eq!(
         told(&world, &from_compose(db(volume("data", &[]))), Author::FullClient),
         [format!(

@@ -45,6 +45,7 @@ struct NodeRank {
 impl Scheduler {
     /// Reviews the tasks for which a claim, a node or their service has changed.
     pub(super) fn review_pins(&mut self, cycle: &mut Cycle) {
+        self.pins.mark_new_image_volumes(cycle.view);
         if self.pins.is_empty() {
             return;
         }

@@ -168,8 +168,11 @@ pub struct Inventory {
     pub local: BTreeSet<String>,
     /// Volumes of plugins or with options, such as NFS mounts.
     pub shared: BTreeSet<String>,
-    /// The volumes that only an image declares, and in which the node has found no file.
+    /// The volumes that only an image declares, and in which no task has written a file.
     pub empty: BTreeSet<String>,
+    /// The volumes that only an image declares, and whose data is still in an anonymous volume of
+    /// the slot's last container. It gets this name when the node creates the next one.
+    pub unnamed: BTreeSet<String>,
     /// Whether the disk that holds the node's images and volumes is almost full.
     pub is_disk_full: bool,
     /// The generations of the node's copies.

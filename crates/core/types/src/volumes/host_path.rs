@@ -39,6 +39,12 @@ const STORAGE_TREES: &str = "/run/media /run/mount";
 /// Directories that the system empties by itself.
 const TEMPORARY_TREES: &str = "/tmp /var/tmp";
 
+/// Directories of a node or a container for temporary files, caches and logs.
+const DISPOSABLE_TREES: &str = "/dev/shm /run /tmp /var/cache /var/log /var/run /var/tmp";
+
+/// The names that such directories have anywhere else.
+const DISPOSABLE_NAMES: [&str; 6] = [".cache", "cache", "log", "logs", "temp", "tmp"];
+
 const PROPAGATIONS: [(Propagation, &str); 5] = [
     (Propagation::Private, "private"),
     (Propagation::Rshared, "rshared"),
@@ -80,6 +86,12 @@ pub fn is_system(path: &str) -> bool {
 /// Whether the system deletes a path by itself, so that its absence is not a loss of data.
 pub fn is_temporary(path: &str) -> bool {
     is_in(TEMPORARY_TREES, path)
+}
+
+/// Whether a path is meant for temporary files, caches or logs, which no task waits for by default.
+pub fn is_disposable(path: &str) -> bool {
+    (is_in(DISPOSABLE_TREES, path) && !is_in(STORAGE_TREES, path))
+        || components(path).last().is_some_and(|name| DISPOSABLE_NAMES.contains(&name))
 }
 
 /// The name of the volume that stands for an absolute path. It must never change between releases,

@@ -4,9 +4,11 @@
 //! each one a name from which the managers can tell the service and the slot that it belongs to.
 
 use crate::container::ContainerSpec;
+use crate::one_off::OneOff;
 use crate::service::ServiceSpec;
 
-/// Container label: `true` gives the image's volumes names, so that they outlive the task.
+/// Container label: whether the image's volumes get names, so that they outlive the task. See
+/// [`are_kept`] for a spec without it.
 pub const LABEL: &str = "swarm.volume.image";
 
 /// Separates the slot from the path in a name.
@@ -51,8 +53,19 @@ impl Name<'_> {
     }
 }
 
-/// Whether the tasks of a spec keep the volumes of their image. Members of a set do by default.
+/// Whether the tasks of a spec keep the volumes of their image. They do by default, except in a
+/// global service, and in runs that start empty under Docker too.
 pub fn are_kept(spec: &ServiceSpec) -> bool {
+    let is_left_open =
+        spec.task.container().is_some_and(|container| !container.labels.contains_key(LABEL));
+    let is_lasting =
+        !spec.mode.is_global() && spec.options.schedule.is_none() && OneOff::of(spec).is_none();
+    (is_left_open && is_lasting) || are_asked_for(spec)
+}
+
+/// Whether a spec itself asks to keep the volumes of its image, with the label or as a member of a
+/// set. Only then does every node keep them, at any feature level.
+pub fn are_asked_for(spec: &ServiceSpec) -> bool {
     spec.task.container().is_some_and(|container| {
         are_kept_by(container)
             || (crate::members::is_member(spec) && !container.labels.contains_key(LABEL))

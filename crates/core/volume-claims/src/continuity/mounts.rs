@@ -21,7 +21,7 @@ pub(super) fn keep_unchanged(current: &ServiceSpec, wanted: &mut ServiceSpec, au
     // A client that edits the stored spec keeps this label, and means each mount that it changes.
     let is_rebuilt = match author {
         Author::FullClient => drops_image_label(current, wanted),
-        Author::LimitedClient => !image_volume::are_kept(wanted),
+        Author::LimitedClient => !image_volume::are_asked_for(wanted),
         Author::Rollback { .. } => false,
     };
 

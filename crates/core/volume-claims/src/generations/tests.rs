@@ -97,6 +97,7 @@ impl Copies {
                 local: disk.iter().map(|_| "data".to_owned()).collect(),
                 shared: <_>::default(),
                 empty: std::collections::BTreeSet::new(),
+                unnamed: std::collections::BTreeSet::new(),
                 is_disk_full: false,
                 replication: <_>::default(),
                 generations: ReportedGenerations {

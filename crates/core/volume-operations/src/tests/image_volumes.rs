@@ -7,6 +7,7 @@ use super::*;
 const DAILY: [(&str, &str); 1] = [("to", "offsite")];
 const INSIDE: &str = "/var/lib/db/data";
 const OUTSIDE: &str = "/var/lib/dbx";
+const LOGS: &str = "/var/log/db";
 
 fn image_volume_at(path: &str) -> String {
     image_volume::name("db", 1, path)
@@ -118,7 +119,7 @@ fn a_task_waits_for_the_files_inside_a_pinned_mount() {
 }
 
 #[test]
-fn files_beside_a_pinned_mount_hold_back_no_recovery_but_are_named() {
+fn logs_beside_a_pinned_mount_hold_back_no_recovery_but_are_named() {
     let left_out = |world: &World| -> Vec<String> {
         let copies = Copies::of(&world.state);
         let left_out = copies.left_out(node(2), &copies.on(node(2)));
@@ -126,7 +127,7 @@ fn files_beside_a_pinned_mount_hold_back_no_recovery_but_are_named() {
     };
     assert!(left_out(&World::with_image_volume(&[], INSIDE)).is_empty());
 
-    let mut world = World::with_image_volume(&[], OUTSIDE);
+    let mut world = World::with_image_volume(&[], LOGS);
     world.edit_spec(|spec| {
         let mount = &mut spec.task.container_mut().unwrap().mounts[0];
         let labels = &mut mount.volume.as_mut().unwrap().labels;
@@ -134,9 +135,9 @@ fn files_beside_a_pinned_mount_hold_back_no_recovery_but_are_named() {
     });
     world.set(2, NodeState::Down);
     assert_eq!(world.awaited_volumes(), ["data"]);
-    assert_eq!(left_out(&world), [image_volume_at(OUTSIDE)]);
+    assert_eq!(left_out(&world), [image_volume_at(LOGS)]);
 
-    world.report_empty(OUTSIDE);
+    world.report_empty(LOGS);
     assert!(left_out(&world).is_empty());
 }
 

@@ -1,14 +1,17 @@
 //! Gets a task's volumes ready for its container.
 
 use bollard::models::{ContainerCreateBody, Mount as EngineMount};
+use bollard::query_parameters::RemoveContainerOptionsBuilder;
 use executor::{ExecError, TaskRun};
+use types::assignment::keeps_image_volumes;
 use types::container::Mount;
-use types::image_volume;
+use types::{host_path, image_volume};
 
 use super::Lifecycle;
 use crate::engine::{is_not_found, root_cause};
+use crate::tasks::Entry;
 use crate::volumes::gate::{Gate, plain_mount};
-use crate::volumes::{dropped, file, image, joining};
+use crate::volumes::{dropped, file, image, joining, refresh, unnamed};
 
 /// The result of adding the volumes of a task's image.
 pub(super) enum ImageVolumes {
@@ -28,7 +31,7 @@ impl Lifecycle {
         mounts: &[Mount],
         body: &mut ContainerCreateBody,
     ) -> Result<ImageVolumes, ExecError> {
-        if !image_volume::are_kept(&run.task.service_spec) {
+        if !keeps_image_volumes(&run.task) {
             return Ok(ImageVolumes::None);
         }
         let name = body.image.as_deref().unwrap_or_default();
@@ -38,6 +41,10 @@ impl Lifecycle {
             Err(e) => return Err(self.engine.query_error("cannot inspect the image", &e)),
         };
         let mut paths = found.config.and_then(|config| config.volumes).unwrap_or_default();
+        // A named volume would make updates stop the old task first, for files that nobody needs.
+        if !image_volume::are_asked_for(&run.task.service_spec) {
+            paths.retain(|path| !host_path::is_disposable(path));
+        }
         let earlier = Box::pin(dropped::paths(&self.engine, run, mounts, &paths)).await?;
         paths.extend(earlier);
 
@@ -45,9 +52,60 @@ impl Lifecycle {
         if named.is_empty() {
             return Ok(ImageVolumes::None);
         }
+        Box::pin(unnamed::carry_over(&self.engine, run, &named)).await?;
+
         let replicable = joining::inside_replicated(&named, mounts);
         add(body, named);
         Ok(ImageVolumes::Added(replicable))
+    }
+
+    /// Records which files the engine has copied into those image volumes of a task's new container
+    /// that were empty before.
+    pub(super) async fn record_image_files(&self, run: &TaskRun, were_empty: &[String]) {
+        if were_empty.iter().any(|name| image_volume::parse(name).is_some())
+            && let Some(id) = self.tasks.entry(run.id()).container()
+            && let Ok(Some(container)) = self.inspect(&id).await
+        {
+            refresh::record(&self.engine, &container, were_empty).await;
+        }
+    }
+
+    /// Removes a container that has not run, if one of its volumes has only the files of another
+    /// image, and empties that volume.
+    ///
+    /// # Errors
+    /// [`ExecError::NotFound`] if the container must be created again.
+    pub(super) async fn refresh_image_volumes(
+        &self,
+        run: &TaskRun,
+        entry: &Entry,
+    ) -> Result<(), ExecError> {
+        if !keeps_image_volumes(&run.task) {
+            return Ok(());
+        }
+        let Some(id) = entry.container() else {
+            return Ok(());
+        };
+        let Some(container) = self.inspect(&id).await? else {
+            return Ok(());
+        };
+        let outdated = refresh::outdated(&self.engine, &container).await;
+        if outdated.is_empty() {
+            return Ok(());
+        }
+
+        let options = RemoveContainerOptionsBuilder::default().force(true).v(true);
+        let docker = self.engine.docker();
+        if let Err(error) = docker.remove_container(&id, Some(options.build())).await
+            && !is_not_found(&error)
+        {
+            return Err(self.engine.query_error("cannot remove the container", &error));
+        }
+        entry.set_container(None);
+        entry.observed().never_ran = true;
+
+        refresh::discard(outdated).await;
+        Err(ExecError::NotFound(run.id()))
     }
 
     /// Waits until the image volumes inside replicated mounts are ready for the container.

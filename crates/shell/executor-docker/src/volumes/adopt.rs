@@ -75,7 +75,7 @@ async fn adopt(engine: &Engine, name: &str, query: &str) -> Result<(), ExecError
 }
 
 /// The directory of a volume that is on this machine's disk.
-async fn directory(engine: &Engine, name: &str) -> Result<PathBuf, ExecError> {
+pub(super) async fn directory(engine: &Engine, name: &str) -> Result<PathBuf, ExecError> {
     if !types::claim::is_volume_name(name) {
         return Err(ExecError::rejected(format!("invalid volume name {name:?}")));
     }
@@ -100,7 +100,7 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
-fn exchange(other: &Path, data: &Path) -> io::Result<()> {
+pub(super) fn exchange(other: &Path, data: &Path) -> io::Result<()> {
     match (is_empty(other)?, is_empty(data)?) {
         // The data is already in place, as after an earlier request.
         (true, false) => Ok(()),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use executor::volume_files::may_hold_files;
-use executor::{ExecError, TaskRun, Volume, VolumeStorage, Volumes};
+use executor::{ExecError, TaskRun, Volume, VolumeStorage, Volumes, image_files};
 use types::container::{Mount, MountKind};
 use types::host_path::contains;
 use types::image_volume::{self, normalized};
@@ -119,7 +119,7 @@ impl Dropped {
         let is_superseded = self.covered.as_deref().is_some_and(|covered| {
             may_hold_files(covered) && last_change(covered) > last_change(&self.directory)
         });
-        !is_superseded && may_hold_files(&self.directory)
+        !is_superseded && image_files::may_be_written(&self.directory, image_files::ENTRIES_MAX)
     }
 }
 

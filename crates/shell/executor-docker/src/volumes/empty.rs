@@ -36,6 +36,11 @@ impl EmptyVolumes {
         Self(empty)
     }
 
+    /// Returns the names of the volumes.
+    pub(crate) fn names(&self) -> &[String] {
+        &self.0
+    }
+
     /// Syncs those that the engine has filled since. A task can run without that protection.
     pub(crate) async fn sync_filled(self, engine: &Engine) {
         let mut filled = Vec::new();

@@ -118,6 +118,10 @@ impl Volumes for Engine {
         })
     }
 
+    fn unnamed_image_volumes(&self) -> BoxFuture<'_, Result<Vec<String>, ExecError>> {
+        Box::pin(super::unnamed::future_names(self))
+    }
+
     fn changed(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.new_volumes.notified())
     }

@@ -173,6 +173,7 @@ impl World {
             local: self.fleet.volumes(host.id).cloned().collect(),
             shared: BTreeSet::new(),
             empty: empty.cloned().collect(),
+            unnamed: BTreeSet::new(),
             is_disk_full: false,
             generations: ReportedGenerations {
                 epoch: state.epoch(),

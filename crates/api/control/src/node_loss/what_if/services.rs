@@ -129,7 +129,11 @@ impl Comparison<'_> {
         let mut volumes = volume_claims::uses(self.before, task).into_iter();
         let written = volumes.find(|used| {
             let is_replicated = self.before.replication_group_of(&used.volume).is_some();
-            used.slot.is_some() && !used.mount.readonly && !is_replicated
+            let is_disposable = used.is_image()
+                && used
+                    .claim(self.before)
+                    .is_some_and(|claim| !volume_claims::has_lasting_files(self.before, claim));
+            used.slot.is_some() && !used.mount.readonly && !is_replicated && !is_disposable
         });
 
         let path = || volume_claims::unpinned_paths(&task.service_spec).next();

@@ -113,6 +113,7 @@ pub(crate) fn inventory(inventory: &Inventory) -> v1::InventoryRecord {
         local: inventory.local.iter().cloned().collect(),
         shared: inventory.shared.iter().cloned().collect(),
         empty: inventory.empty.iter().cloned().collect(),
+        unnamed: inventory.unnamed.iter().cloned().collect(),
         disk_full: inventory.is_disk_full,
         copies: records(&inventory.generations.records),
         epoch: inventory.generations.epoch,
@@ -135,6 +136,7 @@ pub(crate) fn read_inventory(record: v1::InventoryRecord) -> Result<Inventory> {
         local: record.local.into_iter().collect(),
         shared: record.shared.into_iter().collect(),
         empty: record.empty.into_iter().collect(),
+        unnamed: record.unnamed.into_iter().collect(),
         is_disk_full: record.disk_full,
         generations: ReportedGenerations {
             epoch: record.epoch,
