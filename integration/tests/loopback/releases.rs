@@ -300,7 +300,7 @@ fn a_rename_with_data_is_refused_unless_it_removes_the_orphan() -> Result<()> {
         }
         assert_eq!(services()?, "shop_old\n");
 
-        shop.up(&writer("new", new), "--remove-orphans")?.ok()?;
+        shop.up(&writer("new", new), "--remove-orphans --accept")?.ok()?;
         assert_eq!(services()?, "shop_new\n");
     }
     Ok(())

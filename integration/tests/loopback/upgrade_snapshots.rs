@@ -202,7 +202,7 @@ fn a_snapshot_that_fails_or_is_deleted_is_reported_and_changes_no_data() -> Resu
 
     fs::create_dir_all(shop.home(0, "shop_data").join("_data").join("d/".repeat(300)))?;
     shop.write_file("db:3", "app:1", "")?;
-    let deployed = shop.up()?;
+    let deployed = shop.compose("up -d --pull never --accept")?;
     assert_has(&deployed.err, "warning: the release continues without a snapshot of shop_data");
     deployed.ok()?;
 
@@ -246,8 +246,6 @@ fn a_required_snapshot_that_fails_keeps_the_new_image_off_the_data() -> Result<(
     let shop = Shop::new(1)?;
     fs::create_dir_all(shop.home(0, "shop_data").join("_data").join("d/".repeat(300)))?;
     shop.write_file("db:2", "app:1", "")?;
-    let text = fs::read_to_string(shop.file())?;
-    fs::write(shop.file(), text.replacen("monitor: 1ms", "monitor: 1ms, x-snapshot: required", 1))?;
 
     assert_has(shop.up()?.refused(1)?, "its required snapshot has failed");
     assert_eq!(shop.starts(0, "shop_data")?, "db:1");
@@ -263,11 +261,9 @@ fn an_update_by_hand_tells_that_its_snapshot_has_failed() -> Result<()> {
         shop.0.ctl(0, &[&["service", "update"][..], &flags, &["shop_db"]].concat())
     };
 
-    let updated = update("db:2", "--update-snapshot=true")?;
-    assert_has(&updated.err, "warning: this image has no snapshot of shop_data");
-    updated.ok()?;
+    update("db:2", "--update-snapshot=false")?.ok()?;
 
-    let held = update("db:3", "--update-snapshot=required")?;
+    let held = update("db:3", "--update-snapshot=true")?;
     assert_has(held.refused(1)?, "its required snapshot has failed");
     assert_eq!(shop.starts(0, "shop_data")?, "db:1 db:2");
     Ok(())

@@ -148,6 +148,11 @@ pub(crate) async fn note_for_change(client: &Client, changed: &Service, quiet: b
             out::note(&format!("a snapshot of {volumes} on node {hostname} precedes this image"));
         } else if !error.is_empty() && !required {
             out::note(&format!("warning: this image has no snapshot of {volumes}: {error}"));
+        } else if !error.is_empty() {
+            out::note(&format!(
+                "to start the image without a snapshot, back up {volumes} with `swarmctl volume \
+                 backup` and try again within an hour, or turn snapshots off for the service"
+            ));
         }
     }
 }

@@ -17,7 +17,7 @@ use volume_claims::writers;
 use wire::swarm::v1 as pb;
 
 use super::consequences::admit_restored;
-use super::snapshots::{outside, restore};
+use super::snapshots::{Occasion, outside, restore};
 use super::stack::{current_members, new_member};
 use super::start::{self, Caller, Recorded};
 use super::{Result, data, find, image_of, is_same, last_good, project_settings};
@@ -99,7 +99,8 @@ pub fn roll_back(
         waiting.filter_map(|member| decryption_warning(&state, member)).collect();
     warnings.extend_from_slice(&decrypted);
 
-    let Recorded { release, consequences, harms } = start::record(draft, release, target, entropy)?;
+    let occasion = Occasion::of_release(request.accepts_harms);
+    let Recorded { release, consequences, harms } = start::record(draft, release, target, occasion, entropy)?;
     let harms = check_harms(request, harms, decrypted)?;
 
     // Clients print both the warnings and the notes.

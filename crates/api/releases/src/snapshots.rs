@@ -5,8 +5,8 @@
 //! the data is captured between the end of its old task and the start of its new one, and has all
 //! that the old one has acknowledged. The other changes follow the capture.
 //!
-//! A snapshot that fails holds nothing back, unless it is [`required`]. An image that comes without
-//! a release gets its snapshot from [`outside`]. See `design/snapshots.md`.
+//! A snapshot that fails keeps its images from starting if it is [`required`]. An image that comes
+//! without a release gets its snapshot from [`outside`]. See `design/snapshots.md`.
 
 mod choice;
 mod other_releases;
@@ -21,24 +21,44 @@ use std::collections::BTreeSet;
 use cluster_state::{Action, Draft, State};
 use control_base::crud;
 use control_base::lookup::service_named;
+use types::level::REQUIRED_SNAPSHOTS;
 use types::local_snapshot::LocalSnapshot;
 use types::operation::{OperationKind, OperationOutcome, Phase};
 use types::release::{Member, MemberState, Release};
 use types::{Capability, Entropy, Meta, NodeId, Operation, OperationId};
 use volume_claims::continuity::mounts_of;
+use volume_claims::writers::required::has_fresh_backup;
 use volume_operations::snapshots::Snapshot;
 
 use super::Result;
 
+/// What a snapshot is taken for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Occasion {
+    /// A release, which fails with the snapshot.
+    Release,
+    /// A release whose user accepts that it continues without one.
+    AcceptedRelease,
+    /// A one-off command or an update by hand.
+    OutsideRelease,
+}
+
+impl Occasion {
+    /// Returns the occasion of a release whose user has given `--accept`, or has not.
+    pub(super) fn of_release(accepts: bool) -> Self {
+        if accepts { Self::AcceptedRelease } else { Self::Release }
+    }
+}
+
 /// Starts the snapshots that a release needs.
-pub(super) fn start(draft: &mut Draft, release: &Release, entropy: &mut dyn Entropy) -> Result<()> {
+pub(super) fn start(draft: &mut Draft, release: &Release, occasion: Occasion, entropy: &mut dyn Entropy) -> Result<()> {
     let state = draft.state().clone();
     // A rollback with data keeps what it replaces anyway.
     if restore::is_with_data(&state, release) {
         return Ok(());
     }
 
-    for operation in operations(&state, release, false, entropy) {
+    for operation in operations(&state, release, occasion, entropy) {
         crud::run(draft, Action::Create(operation.into()))?;
     }
     required::check(draft.state(), release)
@@ -48,11 +68,14 @@ pub(super) fn start(draft: &mut Draft, release: &Release, entropy: &mut dyn Entr
 fn operations(
     state: &State,
     release: &Release,
-    is_outside_release: bool,
+    occasion: Occasion,
     entropy: &mut dyn Entropy,
 ) -> Vec<Operation> {
+    let is_outside_release = occasion == Occasion::OutsideRelease;
     let mut operations = Vec::new();
     for scope in scope::of_release(state, release, is_outside_release) {
+        let is_required = occasion != Occasion::AcceptedRelease && is_only_way_back(state, &scope);
+
         for (node, volumes) in scope.volumes_by_node(state) {
             let Some((volume, slot)) = volumes.first_key_value() else { continue };
             let mut operation = Operation {
@@ -68,6 +91,7 @@ fn operations(
                     volumes,
                     captured_at: None,
                     is_outside_release,
+                    is_required,
                     earlier_attempts: Vec::new(),
                 }),
                 phase: Phase::Assigned,
@@ -82,6 +106,18 @@ fn operations(
         }
     }
     operations
+}
+
+/// Whether a snapshot can begin, and no fresh backups take its place. If it cannot begin, the
+/// admission check has decided whether that needs consent.
+fn is_only_way_back(state: &State, scope: &scope::Scope) -> bool {
+    let nodes = scope.volumes_by_node(state);
+    let can_begin =
+        scope.obstacle.is_none() && nodes.keys().all(|node| node_obstacle(state, *node).is_none());
+    let has_backups =
+        nodes.values().flatten().all(|(volume, slot)| has_fresh_backup(state, volume, *slot));
+
+    state.feature_level() >= REQUIRED_SNAPSHOTS && can_begin && !has_backups
 }
 
 /// Returns why a node cannot take snapshots.
@@ -177,7 +213,7 @@ fn can_go_first(
         && snapshot.predates(spec)
         && keeps_resources
         && !awaits_dependency
-        && (!spec.options.requires_snapshot || required::can_be_undone(state, release))
+        && (!(spec.options.requires_snapshot || snapshot.is_required()) || required::can_be_undone(state, release))
         && volume_claims::may_have_claims(spec)
         && !scope::written_volumes(state, spec).is_empty()
 }

@@ -12,7 +12,7 @@ use control_base::error::ControlError;
 use control_base::lookup::service_named;
 use control_base::registry_login;
 use control_base::release_record::{active, close, interrupt};
-use types::git::CommitSummary;
+use types::git::{CommitSummary, user_name};
 use types::id::ReleaseId;
 use types::release::{
     Member, MemberAction, MemberState, Origin, Policy, RELEASE_BYTES_MAX, RELEASES_KEPT, Release,
@@ -25,6 +25,7 @@ use wire::swarm::v1 as pb;
 
 use super::editor::Editor;
 use super::git::gate;
+use super::snapshots::Occasion;
 use super::stack::{current_members, is_owned, new_member, services_of};
 use super::{Result, consequences, data, forward, last_good, snapshots, summary};
 use super::{previous, project_settings};
@@ -87,7 +88,9 @@ pub fn start(
         Some(active) => (summary::of(&state, active), Vec::new()),
         None => {
             let wanted = release.clone();
-            let recorded = record(draft, release, &wanted, entropy)?;
+            // The client of a Git source leaves all consent to the leader.
+            let accepts = request.accepts_harms && caller.name != user_name(stack);
+            let recorded = record(draft, release, &wanted, Occasion::of_release(accepts), entropy)?;
             (recorded.release, recorded.harms.sentences())
         }
     };
@@ -334,6 +337,7 @@ pub(super) fn record(
     draft: &mut Draft,
     mut release: Release,
     wanted: &Release,
+    occasion: Occasion,
     entropy: &mut dyn Entropy,
 ) -> Result<Recorded> {
     let mut review = Review::begin(&Draft::new(draft.state(), draft.state().time()));
@@ -356,7 +360,7 @@ pub(super) fn record(
     let why = format!("release {} superseded it", release.number);
     interrupt(draft, &stack, &why)?;
     let release = crud::create(draft, release, State::releases)?;
-    snapshots::start(draft, &release, entropy)?;
+    snapshots::start(draft, &release, occasion, entropy)?;
 
     let state = draft.state().clone();
     let good = last_good(&state, &stack).map(|good| good.id);

@@ -66,6 +66,11 @@ pub enum Effect {
     },
     /// An earlier image starts on data that a later one may have changed.
     ImageDowngraded,
+    /// A database gets another version with neither a snapshot nor a fresh backup.
+    SnapshotImpossible {
+        /// The node that takes no snapshots. Without one, the service has no release to return to.
+        node: Option<String>,
+    },
     /// The service's own failure action would undo an upgrade, however far that has come.
     FailureActionDowngrades,
     /// The defaults close published ports of a running service.
@@ -94,7 +99,7 @@ pub enum Effect {
 impl Effect {
     /// Returns whether this concerns the image that runs on the data.
     pub fn is_about_image(&self) -> bool {
-        matches!(self, Self::ImageDowngraded | Self::FailureActionDowngrades)
+        matches!(self, Self::ImageDowngraded | Self::FailureActionDowngrades | Self::SnapshotImpossible { .. })
     }
 
     /// Returns whether the application loses something, as opposed to keeping it.
@@ -185,6 +190,17 @@ impl fmt::Display for Effect {
             ),
             Self::ImageDowngraded => {
                 f.write_str("an earlier image starts on data that a later one may have changed")
+            }
+            Self::SnapshotImpossible { node } => {
+                let cause = match node {
+                    Some(node) => format!("node {node} takes no snapshots"),
+                    None => "a snapshot needs a project with a release".to_owned(),
+                };
+                write!(
+                    f,
+                    "another version may convert the only copy of the data, because {cause}; take \
+                     a backup first"
+                )
             }
             Self::FailureActionDowngrades => f.write_str(
                 "if the new image fails, `failure_action: rollback` starts the earlier one even on \

@@ -119,6 +119,7 @@ impl Effect {
             Self::DataLeft { .. }
             | Self::ProtectionEnded(..)
             | Self::RetentionShortened { .. }
+            | Self::SnapshotImpossible { .. }
             | Self::PortsClosed { .. }
             | Self::LoginRemoved { .. } => true,
             // A service that already has the earlier image can still be scaled and restarted.

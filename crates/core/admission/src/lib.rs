@@ -21,6 +21,7 @@ mod ports;
 mod retention;
 pub mod returned_data;
 pub mod routes;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 pub mod traefik;
@@ -87,6 +88,7 @@ pub fn review(before: &State, after: &State, changes: &[ServiceChange<'_>]) -> V
         effects.extend(retention::shortened(before, after, change));
         effects.extend(other_projects::shared(after, change));
         effects.extend(images::downgrade(before, after, change));
+        effects.extend(snapshots::impossible(before, change));
         effects.extend(logins::weakened(before, after, change));
         effects.extend(ports::closed(before, after, change));
         effects.extend(data::kept(before, change));

@@ -22,6 +22,9 @@ pub const PORT_DEFAULTS: u32 = 8;
 /// A task waits for the data that it has written, whichever client has deployed it.
 pub const WAITING_TASKS: u32 = 8;
 
+/// A snapshot that is due is required.
+pub const REQUIRED_SNAPSHOTS: u32 = 8;
+
 /// The cluster label that holds the [`LevelPolicy`].
 pub const POLICY_LABEL: &str = "swarmd.feature-level";
 

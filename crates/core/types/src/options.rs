@@ -59,7 +59,7 @@ pub struct ServiceOptions {
     /// Whether a release takes a local snapshot before it changes the image; `None` to take one
     /// only if an image from a registry starts on the service's own data.
     pub snapshot: Option<bool>,
-    /// Whether another image must not start if its snapshot fails.
+    /// Whether another image must not start without its snapshot, even with a backup or consent.
     pub requires_snapshot: bool,
     /// How long a run of the job may take, including retries; `None` for no limit.
     pub job_deadline: Option<Duration>,

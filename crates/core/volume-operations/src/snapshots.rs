@@ -94,6 +94,11 @@ impl<'a> Snapshot<'a> {
         self.parts.iter().any(|part| part.work.is_outside_release)
     }
 
+    /// Whether the new images do not start without it.
+    pub fn is_required(&self) -> bool {
+        self.parts.iter().any(|part| part.work.is_required)
+    }
+
     /// Whether it has one of the volumes of `other`.
     pub fn shares_volume_with(&self, other: &Snapshot<'_>) -> bool {
         !self.volumes().is_disjoint(&other.volumes())

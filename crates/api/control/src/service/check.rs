@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use access::Principal;
-use admission::{Author, Review};
+use admission::{Author, Effect, Review};
 use cluster_state::{Draft, Record, State, Table};
 use prost::Message;
 use types::entropy::SeededEntropy;
@@ -191,7 +191,14 @@ impl Checker {
     }
 
     fn report_consequences(&mut self) {
-        let consequences = self.review.finish(&self.draft);
+        let mut consequences = self.review.finish(&self.draft);
+
+        // A deploy records the services that its stack already has as a release to return to.
+        consequences.retain(|consequence| {
+            consequence.effect != Effect::SnapshotImpossible { node: None }
+                || named(self.initial.services(), &consequence.service).is_none()
+        });
+
         self.answer.warnings.extend(admission::sentences(&consequences));
         self.answer.harms = self.review.harms(&self.draft, &consequences).sentences();
     }

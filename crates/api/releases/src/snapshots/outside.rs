@@ -19,7 +19,7 @@ use volume_claims::co_writers::newest_release;
 use volume_claims::writers;
 use volume_operations::snapshots::Snapshot;
 
-use super::{choice, scope};
+use super::{Occasion, choice};
 use crate::stack::{current_members, new_member};
 use crate::{data, image_of};
 
@@ -77,7 +77,7 @@ pub(crate) fn start(
     members.insert(member.name.clone(), member);
     let release = Release { members: members.into_values().collect(), ..newest.clone() };
 
-    let mut operations = super::operations(state, &release, true, entropy);
+    let mut operations = super::operations(state, &release, Occasion::OutsideRelease, entropy);
     operations.retain(|operation| {
         operation.as_snapshot().is_some_and(|work| {
             let earlier = work.images.get(writers::service_name(&service.spec));
@@ -154,7 +154,7 @@ fn changed_member(state: &State, service: &Service) -> Option<Member> {
         Some(writer) => writer.image.as_str(),
         None => image_of(before.as_deref()?),
     };
-    if written_by == image_of(&spec) || !scope::wants_snapshots(&spec) {
+    if written_by == image_of(&spec) || !writers::required::wants_snapshots(&spec) {
         return None;
     }
 

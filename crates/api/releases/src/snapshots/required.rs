@@ -1,4 +1,4 @@
-//! Fails a release that would start another image without the snapshot that its service requires.
+//! Fails a release that would start another image without its required snapshot.
 //!
 //! The new task cannot start meanwhile, whatever becomes of the release: see
 //! [`volume_claims::writers::gate`].
@@ -10,7 +10,7 @@ use types::ServiceSpec;
 use types::message::CHANGE_REJECTED;
 use types::operation::Phase;
 use types::release::{Member, MemberState, Origin, Release};
-use volume_claims::writers::required::{has_last_working_image, is_new_to_data};
+use volume_claims::writers::required::{depends_on_snapshot, has_last_working_image, is_new_to_data};
 use volume_operations::snapshots::Snapshot;
 
 use super::summary::cause;
@@ -58,21 +58,23 @@ pub(super) fn can_be_undone(state: &State, release: &Release) -> bool {
     release.origin == Origin::Deploy && last_good(state, release.stack()).is_some()
 }
 
-/// Whether the image of a spec must not start without a snapshot.
-fn is_bound(state: &State, spec: &ServiceSpec) -> bool {
-    spec.options.requires_snapshot && !has_last_working_image(state, spec)
+/// Whether the image of a spec must not start without a snapshot that has this mark.
+fn is_bound(state: &State, spec: &ServiceSpec, is_required: bool) -> bool {
+    depends_on_snapshot(spec, is_required) && !has_last_working_image(state, spec)
 }
 
 /// Returns why a member cannot have the snapshot that it requires.
 fn obstacle(state: &State, release: &Release, member: &Member) -> Option<String> {
-    let spec = member.spec.as_deref().filter(|spec| is_bound(state, spec))?;
+    let mut snapshots = taken_by(state, release);
+    let is_any_required = snapshots.iter().any(Snapshot::is_required);
+    let spec = member.spec.as_deref().filter(|spec| is_bound(state, spec, is_any_required))?;
+    snapshots.retain(|snapshot| depends_on_snapshot(spec, snapshot.is_required()));
 
     // A rollback with data keeps what it replaces.
     if restore::is_with_data(state, release) {
         return None;
     }
 
-    let mut snapshots = taken_by(state, release);
     if member.state == MemberState::Deploying {
         // A complete snapshot can still be deleted, but by then the image has started.
         let has_started = is_new_to_data(state, spec) == Some(false);
@@ -80,7 +82,7 @@ fn obstacle(state: &State, release: &Release, member: &Member) -> Option<String>
     } else if scope::needs_snapshot(state, release, member) {
         let volumes = scope::covered_volumes(state, release, member);
         snapshots.retain(|snapshot| snapshot.volumes().iter().any(|name| volumes.contains(*name)));
-        if snapshots.is_empty() {
+        if snapshots.is_empty() && spec.options.requires_snapshot {
             return Some("neither it nor its dependencies have a local volume".to_owned());
         }
     } else {
@@ -103,10 +105,10 @@ pub(super) fn is_being_finished(state: &State, release: &Release, snapshot: &Sna
 pub(super) fn is_required(state: &State, release: &Release, snapshot: &Snapshot<'_>) -> bool {
     if snapshot.is_outside_release() {
         let mut services = snapshot.images.keys().filter_map(|name| service_named(state, name));
-        return services.any(|service| service.spec.options.requires_snapshot);
+        return services.any(|service| depends_on_snapshot(&service.spec, snapshot.is_required()));
     }
 
     // A service that only shares the data, and keeps its image, does not wait for the snapshot.
     let mut specs = release.members.iter().filter_map(|member| member.spec.as_deref());
-    specs.any(|spec| snapshot.predates(spec) && is_bound(state, spec))
+    specs.any(|spec| snapshot.predates(spec) && is_bound(state, spec, snapshot.is_required()))
 }

@@ -7,10 +7,11 @@ use admission::left_data;
 use cluster_state::State;
 use control_base::lookup::service_named;
 use types::release::{Member, MemberAction, MemberState, Release};
-use types::{NodeId, ServiceMode, ServiceSpec, host_path, image};
+use types::{NodeId, ServiceMode, ServiceSpec, host_path};
 use volume_claims::continuity::{is_same_data, mount_at, written_mounts};
 use volume_claims::upgrades::{is_upgrade, upgrades_data_of_removed_service};
 use volume_claims::writers;
+use volume_claims::writers::required::{has_data, wants_snapshots};
 use volume_operations::host_paths;
 
 use crate::{image_of, order};
@@ -30,9 +31,7 @@ impl Scope {
     pub(super) fn volumes_by_node(&self, state: &State) -> BTreeMap<NodeId, BTreeMap<String, u64>> {
         let mut nodes = BTreeMap::<_, BTreeMap<_, _>>::new();
         for claim in self.volumes.iter().flat_map(|volume| state.claims_of(volume)) {
-            let inventory = state.inventories().get(claim.node);
-            if inventory.is_some_and(|inventory| claim.created || inventory.contains(&claim.volume))
-            {
+            if has_data(state, claim) {
                 // Replicas on one node share their copy.
                 nodes
                     .entry(claim.node)
@@ -239,11 +238,6 @@ pub(super) fn needs_snapshot(state: &State, release: &Release, member: &Member) 
         }
         (None, Some(_)) => is_upgrade(state, release, &member),
     }
-}
-
-/// Whether a spec gets a snapshot before its image follows another one.
-pub(super) fn wants_snapshots(spec: &ServiceSpec) -> bool {
-    spec.options.snapshot.unwrap_or(!image::is_stored(image_of(spec)))
 }
 
 /// Returns a member and those that it depends on, directly or not.

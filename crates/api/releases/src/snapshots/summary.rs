@@ -113,8 +113,21 @@ pub(crate) fn advice(state: &State, release: &Release) -> Option<String> {
         return None;
     }
 
-    // A node may still be finishing its copy when the release ends.
     let snapshots = super::taken_by(state, release);
+    let has_stopped_it = |snapshot: &Snapshot<'_>| {
+        snapshot.failure().is_some()
+            && snapshot.is_required()
+            && !snapshot.is_captured()
+    };
+    if snapshots.iter().any(has_stopped_it) {
+        return Some(
+            "to upgrade without a snapshot, back up its volumes with `swarmctl volume backup` and \
+             deploy again within an hour, or add --accept"
+                .to_owned(),
+        );
+    }
+
+    // A node may still be finishing its copy when the release ends.
     snapshots.iter().find(|snapshot| !snapshot.is_pending() && snapshot.failure().is_none())?;
     Some(
         "the release may have changed data; to return the images and the data, run `swarmctl \

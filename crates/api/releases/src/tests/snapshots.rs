@@ -1,6 +1,7 @@
 //! Snapshots before upgrades, and rollbacks with data. The tests report for the node.
 
 mod attempts;
+mod due;
 mod last_writers;
 mod required;
 mod retakes;

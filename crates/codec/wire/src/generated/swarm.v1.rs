@@ -161,6 +161,9 @@ pub struct LocalSnapshotWork {
     /// When the attempts began that were interrupted, oldest first.
     #[prost(fixed64, repeated, tag = "1301")]
     pub earlier_attempts_ns: ::prost::alloc::vec::Vec<u64>,
+    /// Whether the new images do not start without it.
+    #[prost(bool, tag = "2140")]
+    pub required: bool,
 }
 /// The image that a service ran on the data of a snapshot.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

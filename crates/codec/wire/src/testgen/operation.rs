@@ -163,6 +163,7 @@ impl Gen {
             volumes: self.list(|g| (g.text(), g.number())).into_iter().collect(),
             captured_at: self.maybe(|g| types::Timestamp(g.number())),
             is_outside_release: self.flip(),
+            is_required: self.flip(),
             earlier_attempts: self.list(Self::timestamp),
         });
         let snapshot_restore =

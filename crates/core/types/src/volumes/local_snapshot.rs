@@ -25,6 +25,9 @@ pub struct LocalSnapshot {
     pub captured_at: Option<Timestamp>,
     /// Whether it precedes a one-off command or an update by hand.
     pub is_outside_release: bool,
+    /// Whether the new images do not start without it. That is so unless it could not begin, a
+    /// fresh backup stood in for it, or the user accepted its loss.
+    pub is_required: bool,
     /// When the attempts began that were interrupted, oldest first.
     pub earlier_attempts: Vec<Timestamp>,
 }
@@ -34,9 +37,9 @@ pub struct LocalSnapshot {
 pub enum SnapshotMode {
     /// No snapshot is taken.
     Off,
-    /// One is taken before any other image starts, if possible.
+    /// One is taken before any other image starts.
     On,
-    /// No other image starts without one.
+    /// Neither a backup nor the user's consent takes its place.
     Required,
 }
 

@@ -1,5 +1,5 @@
-//! Keeps another image off the data until its snapshot has been captured, or, if its service
-//! requires one, until that is complete.
+//! Keeps another image off the data until its snapshot is complete, or has been captured if it is
+//! not required.
 
 use cluster_state::State;
 use types::local_snapshot::LocalSnapshot;
@@ -26,7 +26,7 @@ pub struct Gate<'a> {
     pub lets_task_be_placed: bool,
     /// When its first attempt began.
     pub begun_at: Timestamp,
-    /// Why it has failed. The task then waits only because its service requires a snapshot.
+    /// Why it has failed. The task then waits only because the snapshot is required.
     pub failure: Option<&'a str>,
 }
 
@@ -79,7 +79,7 @@ pub fn gate<'a>(view: &'a State, task: &Task) -> Option<Gate<'a>> {
     let may_have_expired = is_captured
         && failed.is_some_and(|failed| failed.meta.updated_at < task.meta.created_at)
         && super::last(view, spec).is_none();
-    let is_required = !may_have_expired && required::binds(view, spec, operation.meta.created_at);
+    let is_required = !may_have_expired && required::binds(view, spec, operation.meta.created_at, work.is_required);
     if !is_pending && !is_required {
         return None;
     }

@@ -1,15 +1,49 @@
-//! Which starts `x-snapshot: required` applies to.
+//! Which starts must wait for a complete snapshot.
 //!
-//! It applies to every image that is new to the data. It never keeps a service from running again
+//! That applies to every image that is new to the data. It never keeps a service from running again
 //! as it last did: a restart, an automatic rollback and the start after a restore need no snapshot.
+
+use std::time::Duration;
 
 use cluster_state::State;
 use types::one_off::OneOff;
-use types::{Claim, ServiceSpec, Timestamp, UpdateOrigin};
+use types::operation::{OperationKind, Phase};
+use types::{Claim, ServiceSpec, Timestamp, UpdateOrigin, image};
 
 use super::{Trail, covered_claims, declared, service_name, sibling};
 use crate::co_writers::newest_release;
 use crate::upgrades::{image_of, upgrades_data_of_removed_service};
+
+/// How long after its start a backup takes the place of a snapshot.
+const BACKUP_FRESHNESS: Duration = Duration::from_secs(3_600);
+
+/// Returns whether a spec gets a snapshot before its image follows another one.
+pub fn wants_snapshots(spec: &ServiceSpec) -> bool {
+    spec.options.snapshot.unwrap_or(!image::is_stored(image_of(spec)))
+}
+
+/// Returns whether a new image of a spec depends on a snapshot. `is_required` is the snapshot's own
+/// mark, which `x-snapshot: required` overrides.
+pub fn depends_on_snapshot(spec: &ServiceSpec, is_required: bool) -> bool {
+    spec.options.requires_snapshot || (is_required && wants_snapshots(spec))
+}
+
+/// Returns whether a copy of a volume has a backup that can take the place of a snapshot.
+pub fn has_fresh_backup(view: &State, volume: &str, slot: u64) -> bool {
+    view.operations().iter().any(|operation| {
+        matches!(operation.work, OperationKind::Backup { .. })
+            && operation.phase == Phase::Done
+            && operation.volume == volume
+            && operation.slot == slot
+            && view.time() <= operation.meta.created_at.plus(BACKUP_FRESHNESS)
+    })
+}
+
+/// Returns whether the node of a claim has its data.
+pub fn has_data(view: &State, claim: &Claim) -> bool {
+    let inventory = view.inventories().get(claim.node);
+    inventory.is_some_and(|inventory| claim.created || inventory.contains(&claim.volume))
+}
 
 /// Returns whether a spec has the image with which its service has last come up on all its data.
 pub fn has_last_working_image(view: &State, spec: &ServiceSpec) -> bool {
@@ -30,13 +64,15 @@ pub fn is_new_to_data(view: &State, spec: &ServiceSpec) -> Option<bool> {
     (!trails.is_empty()).then(|| trails.iter().any(is_new))
 }
 
-/// Returns whether a task of a spec must not start without the snapshot that began at this time.
-pub(super) fn binds(view: &State, spec: &ServiceSpec, begun_at: Timestamp) -> bool {
+/// Returns whether a task of a spec must not start without the snapshot that began at this time, and
+/// has this mark.
+pub(super) fn binds(view: &State, spec: &ServiceSpec, begun_at: Timestamp, is_required: bool) -> bool {
     // The setting can change without a new task. A rollback may remove it before it has stopped the
     // task of the new image, so it ends the wait only for the image that the service still has.
     let current = sibling(view, spec, service_name(spec)).unwrap_or(spec);
     let is_current = OneOff::of(spec).is_none() && image_of(current) == image_of(spec);
-    if !current.options.requires_snapshot && (is_current || !spec.options.requires_snapshot) {
+    let depends = |spec| depends_on_snapshot(spec, is_required);
+    if !depends(current) && (is_current || !depends(spec)) {
         return false;
     }
 
@@ -88,10 +124,7 @@ pub fn obstacle(
         return Some("the data has no record of its last image");
     }
 
-    let exists = |claim: &&Claim| {
-        let inventory = view.inventories().get(claim.node);
-        inventory.is_some_and(|inventory| claim.created || inventory.contains(&claim.volume))
-    };
+    let exists = |claim: &&Claim| has_data(view, claim);
     let has_local_data = covered_claims(view, declared(view, spec)).iter().any(exists);
     (!has_local_data).then_some("neither it nor its dependencies have a local volume")
 }

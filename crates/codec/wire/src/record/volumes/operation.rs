@@ -244,6 +244,7 @@ fn local_snapshot(snapshot: &LocalSnapshot) -> v1::LocalSnapshotWork {
         captured_at,
         is_outside_release,
         earlier_attempts,
+        is_required,
     } = snapshot.clone();
     v1::LocalSnapshotWork {
         release_id: id_bytes(release.to_bytes()),
@@ -257,6 +258,7 @@ fn local_snapshot(snapshot: &LocalSnapshot) -> v1::LocalSnapshotWork {
             .collect(),
         captured_at_ns: captured_at.map(|time| time.0),
         outside_release: is_outside_release,
+        required: is_required,
         earlier_attempts_ns: earlier_attempts.into_iter().map(|time| time.0).collect(),
     }
 }
@@ -268,6 +270,7 @@ fn read_local_snapshot(record: v1::LocalSnapshotWork) -> Result<LocalSnapshot> {
         volumes: record.volumes.into_iter().map(|claim| (claim.volume, claim.slot)).collect(),
         captured_at: record.captured_at_ns.map(types::Timestamp),
         is_outside_release: record.outside_release,
+        is_required: record.required,
         earlier_attempts: record.earlier_attempts_ns.into_iter().map(types::Timestamp).collect(),
     })
 }
