@@ -60,6 +60,9 @@ pub(super) struct RunArgs {
     /// Give the task the network aliases of the service
     #[arg(long)]
     use_aliases: bool,
+    /// Deploy the dependencies even if that leaves data behind, or removes a value or a login
+    #[arg(long)]
+    accept: bool,
     /// Send the registry credentials of this user to the nodes
     #[arg(long)]
     with_registry_auth: bool,
@@ -175,6 +178,7 @@ impl RunArgs {
             pull: self.pull.clone(),
             quiet: self.quiet,
             with_registry_auth: self.with_registry_auth,
+            accept: self.accept,
         })
     }
 }

@@ -128,6 +128,7 @@ pub(super) struct PartialUp {
     pub(super) pull: Option<String>,
     pub(super) quiet: bool,
     pub(super) with_registry_auth: bool,
+    pub(super) accept: bool,
 }
 
 impl From<PartialUp> for UpArgs {
@@ -139,6 +140,7 @@ impl From<PartialUp> for UpArgs {
             pull: partial.pull,
             quiet_pull: partial.quiet,
             with_registry_auth: partial.with_registry_auth,
+            accept: partial.accept,
             ..Self::default()
         }
     }

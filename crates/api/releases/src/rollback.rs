@@ -100,7 +100,8 @@ pub fn roll_back(
     warnings.extend_from_slice(&decrypted);
 
     let occasion = Occasion::of_release(request.accepts_harms);
-    let Recorded { release, consequences, harms } = start::record(draft, release, target, occasion, entropy)?;
+    let Recorded { release, consequences, harms } =
+        start::record(draft, release, target, occasion, entropy)?;
     let harms = check_harms(request, harms, decrypted)?;
 
     // Clients print both the warnings and the notes.

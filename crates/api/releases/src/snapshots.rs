@@ -51,7 +51,12 @@ impl Occasion {
 }
 
 /// Starts the snapshots that a release needs.
-pub(super) fn start(draft: &mut Draft, release: &Release, occasion: Occasion, entropy: &mut dyn Entropy) -> Result<()> {
+pub(super) fn start(
+    draft: &mut Draft,
+    release: &Release,
+    occasion: Occasion,
+    entropy: &mut dyn Entropy,
+) -> Result<()> {
     let state = draft.state().clone();
     // A rollback with data keeps what it replaces anyway.
     if restore::is_with_data(&state, release) {
@@ -213,7 +218,8 @@ fn can_go_first(
         && snapshot.predates(spec)
         && keeps_resources
         && !awaits_dependency
-        && (!(spec.options.requires_snapshot || snapshot.is_required()) || required::can_be_undone(state, release))
+        && (!(spec.options.requires_snapshot || snapshot.is_required())
+            || required::can_be_undone(state, release))
         && volume_claims::may_have_claims(spec)
         && !scope::written_volumes(state, spec).is_empty()
 }

@@ -99,7 +99,10 @@ pub enum Effect {
 impl Effect {
     /// Returns whether this concerns the image that runs on the data.
     pub fn is_about_image(&self) -> bool {
-        matches!(self, Self::ImageDowngraded | Self::FailureActionDowngrades | Self::SnapshotImpossible { .. })
+        matches!(
+            self,
+            Self::ImageDowngraded | Self::FailureActionDowngrades | Self::SnapshotImpossible { .. }
+        )
     }
 
     /// Returns whether the application loses something, as opposed to keeping it.

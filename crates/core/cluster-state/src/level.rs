@@ -57,7 +57,9 @@ fn needs_newest_level(object: &Object) -> bool {
             cluster.token_ages != TokenAges::default() || !cluster.refused_joins.is_empty()
         }
         Object::Target(target) => target.default_since.is_set(),
-        Object::Operation(operation) => operation.as_snapshot().is_some_and(|work| work.is_required),
+        Object::Operation(operation) => {
+            operation.as_snapshot().is_some_and(|work| work.is_required)
+        }
         Object::Inventory(inventory) => {
             let mut copies = inventory.replication.copies.values();
             copies.any(|copy| copy.sequence > 0 || copy.is_restored)

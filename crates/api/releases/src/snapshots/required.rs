@@ -10,7 +10,9 @@ use types::ServiceSpec;
 use types::message::CHANGE_REJECTED;
 use types::operation::Phase;
 use types::release::{Member, MemberState, Origin, Release};
-use volume_claims::writers::required::{depends_on_snapshot, has_last_working_image, is_new_to_data};
+use volume_claims::writers::required::{
+    depends_on_snapshot, has_last_working_image, is_new_to_data,
+};
 use volume_operations::snapshots::Snapshot;
 
 use super::summary::cause;

@@ -115,9 +115,7 @@ pub(crate) fn advice(state: &State, release: &Release) -> Option<String> {
 
     let snapshots = super::taken_by(state, release);
     let has_stopped_it = |snapshot: &Snapshot<'_>| {
-        snapshot.failure().is_some()
-            && snapshot.is_required()
-            && !snapshot.is_captured()
+        snapshot.failure().is_some() && snapshot.is_required() && !snapshot.is_captured()
     };
     if snapshots.iter().any(has_stopped_it) {
         return Some(

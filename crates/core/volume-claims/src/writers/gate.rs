@@ -79,7 +79,8 @@ pub fn gate<'a>(view: &'a State, task: &Task) -> Option<Gate<'a>> {
     let may_have_expired = is_captured
         && failed.is_some_and(|failed| failed.meta.updated_at < task.meta.created_at)
         && super::last(view, spec).is_none();
-    let is_required = !may_have_expired && required::binds(view, spec, operation.meta.created_at, work.is_required);
+    let is_required = !may_have_expired
+        && required::binds(view, spec, operation.meta.created_at, work.is_required);
     if !is_pending && !is_required {
         return None;
     }

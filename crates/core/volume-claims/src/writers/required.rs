@@ -66,7 +66,12 @@ pub fn is_new_to_data(view: &State, spec: &ServiceSpec) -> Option<bool> {
 
 /// Returns whether a task of a spec must not start without the snapshot that began at this time, and
 /// has this mark.
-pub(super) fn binds(view: &State, spec: &ServiceSpec, begun_at: Timestamp, is_required: bool) -> bool {
+pub(super) fn binds(
+    view: &State,
+    spec: &ServiceSpec,
+    begun_at: Timestamp,
+    is_required: bool,
+) -> bool {
     // The setting can change without a new task. A rollback may remove it before it has stopped the
     // task of the new image, so it ends the wait only for the image that the service still has.
     let current = sibling(view, spec, service_name(spec)).unwrap_or(spec);

@@ -283,7 +283,7 @@ impl World {
             volumes: [("data".to_owned(), 1)].into(),
             captured_at: Some(captured_at),
             is_outside_release: false,
-is_required: false,
+            is_required: false,
             earlier_attempts: Vec::new(),
         };
         let snapshot = Operation {

@@ -71,7 +71,7 @@ fn plan_undo(world: &mut World, holder: NodeId) -> Result<Operation, Refusal> {
         volumes: [("data".to_owned(), 1)].into(),
         captured_at: Some(world.now),
         is_outside_release: false,
-is_required: false,
+        is_required: false,
         earlier_attempts: Vec::new(),
     };
     let operation = Operation {
