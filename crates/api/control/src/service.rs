@@ -3,6 +3,7 @@
 pub mod check;
 mod checks;
 pub mod consent;
+pub mod conversion;
 mod given_spec;
 pub mod leases;
 mod memory_limits;

@@ -1,18 +1,18 @@
 //! Facts about the jobs and the data of a release's services.
 
-use std::sync::Arc;
-
 use cluster_state::State;
+use control::service::conversion::may_be_half_converted;
+pub(super) use control::service::conversion::tasks_on_image;
 use types::release::Release;
 use types::replication::MemberStage;
 use types::task::RestartCondition;
-use types::{Service, ServiceSpec, Task, TaskState};
+use types::{Service, ServiceSpec, TaskState};
 use volume_claims::applications::{has_kept_files, was_left_in_place};
 use volume_claims::upgrades::{is_upgrade, written_places};
 use volume_replication::{Conversion, conversion_of};
 
+use super::image_of;
 use super::monitor::Verdict;
-use super::{image_of, upgrade};
 
 /// Returns whether each update of a service with this spec runs its tasks to completion.
 pub(super) fn is_one_time_job(spec: &ServiceSpec) -> bool {
@@ -63,15 +63,6 @@ pub(super) fn has_data(state: &State, spec: &ServiceSpec) -> bool {
     !written_places(spec).is_empty() || volume_claims::has_image_volumes(state, spec)
 }
 
-/// Returns the tasks that have the service's current image.
-pub(super) fn tasks_on_image<'a>(
-    state: &'a State,
-    service: &'a Service,
-) -> impl Iterator<Item = &'a Arc<Task>> {
-    let tasks = state.tasks().of_service(service.id);
-    tasks.filter(|task| image_of(&task.service_spec) == image_of(&service.spec))
-}
-
 /// Returns whether a service has started a different image from that of `earlier` on its data.
 /// Without an earlier spec, the `superseded` release has created the service.
 pub(super) fn may_have_upgraded(
@@ -94,5 +85,5 @@ pub(super) fn may_have_upgraded(
         && !has_kept_files(state, service, image_of(spec))
         && (runs
             || was_left_in_place(state, spec, image_of(spec))
-            || upgrade::may_be_half_converted(state, service))
+            || may_be_half_converted(state, service))
 }

@@ -3,19 +3,14 @@
 //! The earlier image may not be able to read what the new one has written, so the service keeps its
 //! container. A built image that has changed no existing file returns like any other.
 
-use std::sync::Arc;
-
 use cluster_state::State;
+use control::service::conversion::{may_be_half_converted, runs_steadily, tasks_on_image};
 use control_base::lookup::service_named;
 use types::release::{Member, MemberState, Release};
-use types::{Service, ServiceSpec, Task, TaskState, defaults, first_start};
+use types::{Service, ServiceSpec, TaskState};
 use volume_claims::applications::has_kept_files;
-use volume_claims::upgrades::{
-    changes_image_on_data, is_upgrade, was_killed, writes, written_places,
-};
-use volume_operations::snapshots::has_always_held;
+use volume_claims::upgrades::{changes_image_on_data, is_upgrade, writes, written_places};
 
-use super::data::tasks_on_image;
 use super::image_of;
 
 /// The start of the labels from which the leader derives routes.
@@ -69,23 +64,6 @@ impl Upgrade {
     }
 }
 
-/// Returns whether the first start of the service's image is still under way, or was stopped after
-/// it may have changed the data. An image that exits by itself has refused the data.
-pub(super) fn may_be_half_converted(state: &State, service: &Service) -> bool {
-    if first_start::deadline(&service.spec).is_zero() {
-        return false;
-    }
-
-    // A task's own reason for waiting proves nothing, because it stays after the wait has ended.
-    let may_run = |task: &Arc<Task>| {
-        task.status.state == TaskState::Starting && !has_always_held(state, task)
-    };
-
-    let tasks = || tasks_on_image(state, service);
-    let is_on_first_attempt = tasks().any(may_run) && !tasks().any(|task| task.status.has_failed());
-    is_on_first_attempt || was_killed(state, service)
-}
-
 /// Whether a task with the current image has run. Convergence does not prove that: a scheduled job,
 /// or a service without replicas, converges without running anything.
 fn has_run(state: &State, service: &Service) -> bool {
@@ -93,15 +71,6 @@ fn has_run(state: &State, service: &Service) -> bool {
     tasks_on_image(state, service).any(|task| {
         task.status.state >= TaskState::Running && !(is_job && task.status.has_failed())
     })
-}
-
-/// Returns whether a task with the service's current image has run for the monitor period.
-fn runs_steadily(state: &State, service: &Service) -> bool {
-    let monitor = service.spec.update.and_then(|policy| policy.monitor);
-    let since = state.time().minus(monitor.unwrap_or(defaults::UPDATE_MONITOR));
-    let is_steady =
-        |task: &Arc<Task>| task.status.state == TaskState::Running && task.meta.updated_at <= since;
-    tasks_on_image(state, service).any(is_steady)
 }
 
 /// Returns whether all data of a service is also written by failed services with the same image

@@ -71,8 +71,6 @@ pub enum Effect {
         /// The node that takes no snapshots. Without one, the service has no release to return to.
         node: Option<String>,
     },
-    /// The service's own failure action would undo an upgrade, however far that has come.
-    FailureActionDowngrades,
     /// The defaults close published ports of a running service.
     PortsClosed {
         /// The ports.
@@ -99,10 +97,7 @@ pub enum Effect {
 impl Effect {
     /// Returns whether this concerns the image that runs on the data.
     pub fn is_about_image(&self) -> bool {
-        matches!(
-            self,
-            Self::ImageDowngraded | Self::FailureActionDowngrades | Self::SnapshotImpossible { .. }
-        )
+        matches!(self, Self::ImageDowngraded | Self::SnapshotImpossible { .. })
     }
 
     /// Returns whether the application loses something, as opposed to keeping it.
@@ -205,10 +200,6 @@ impl fmt::Display for Effect {
                      a backup first"
                 )
             }
-            Self::FailureActionDowngrades => f.write_str(
-                "if the new image fails, `failure_action: rollback` starts the earlier one even on \
-                 half-converted data; remove that setting from a database",
-            ),
             Self::PortsClosed { ports, how } => write!(f, "port {ports} closes {how}"),
             Self::LoginRemoved { address, middleware } => {
                 write!(f, "route {address} is no longer protected by {middleware}")

@@ -125,10 +125,7 @@ impl Effect {
             // A service that already has the earlier image can still be scaled and restarted.
             Self::ImageDowngraded => change.old.map(image_of) != change.new.map(image_of),
             Self::SharedWithProject { data, .. } => is_declared_by_project(change, data),
-            Self::MountKept { .. }
-            | Self::ProtectionKept(..)
-            | Self::FailureActionDowngrades
-            | Self::LoginChanged { .. } => false,
+            Self::MountKept { .. } | Self::ProtectionKept(..) | Self::LoginChanged { .. } => false,
         }
     }
 }

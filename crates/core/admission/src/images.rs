@@ -2,15 +2,14 @@
 
 use cluster_state::State;
 use control_base::lookup::service_named;
-use types::service::{FailureAction, UpdateState};
+use types::service::UpdateState;
 use volume_claims::applications::can_return;
-use volume_claims::databases::is_database;
 use volume_claims::upgrades::{changes_image_on_data, image_of, is_older_version};
 use volume_claims::writers;
 
 use super::{Effect, ServiceChange, former_writers};
 
-/// Returns the downgrade that a change makes, or that its failure would make.
+/// Returns the downgrade that a change makes.
 pub(super) fn downgrade(
     before: &State,
     after: &State,
@@ -34,14 +33,7 @@ pub(super) fn downgrade(
 
     let update = service_named(after, change.name)?.update_status.as_ref();
     let is_rollback = update.is_some_and(|status| status.state == UpdateState::RollbackStarted);
-    if is_older_version(image_of(new), written_by)
-        || (is_rollback && !is_older_version(written_by, image_of(new)))
-    {
-        return Some(Effect::ImageDowngraded);
-    }
-
-    // Panels give every service this action, and most applications never convert their files.
-    let rolls_back =
-        new.update.is_some_and(|policy| policy.failure_action == FailureAction::Rollback);
-    (rolls_back && change.old.is_some_and(is_database)).then_some(Effect::FailureActionDowngrades)
+    let is_earlier = is_older_version(image_of(new), written_by)
+        || (is_rollback && !is_older_version(written_by, image_of(new)));
+    is_earlier.then_some(Effect::ImageDowngraded)
 }

@@ -56,6 +56,10 @@ fn explain(name: &str, Refused { check, error }: Refused) -> ControlError {
 /// where the service's deployers can read it.
 pub fn after_failure(failed: FailedUpdate<'_>) -> std::result::Result<Vec<Action>, &'static str> {
     let FailedUpdate { view, service: old, previous, now, .. } = failed;
+    if super::conversion::has_upgraded_database(view, old, previous) {
+        return Err("its new image may have converted the data");
+    }
+
     let admitted = storing::admit(view, Entrance::Rollback(old), previous.clone())
         .map_err(|refused| summary(refused.check))?;
 

@@ -262,14 +262,31 @@ fn the_image_of_a_removed_service_tells_a_downgrade() {
 }
 
 #[test]
-fn a_failure_action_that_downgrades_is_announced_and_reported() {
-    let mut shop = shop_with(&[database("mariadb:10")]);
+fn the_failure_action_returns_a_database_only_if_the_new_image_has_refused_the_data() {
+    for (error, image) in [("its health check failed", "slow"), ("exit code 1", "mariadb:10")] {
+        let mut shop = shop_with(&[database("mariadb:10")]);
+        let mut upgraded = database("slow");
+        upgraded.update.get_or_insert_default().failure_action = FailureAction::Rollback;
+        let update = ServiceUpdate::to(&shop.service("db").unwrap(), upgraded);
+        let now = shop.0.now;
+        shop.0.write(|draft, _| service::update(draft, update, now)).unwrap();
+
+        shop.report_slow_tasks(TaskState::Failed, error);
+        shop.0.run(10 * SECOND).unwrap();
+
+        assert_eq!(image_of(&shop.service("db").unwrap().spec), image, "{error}");
+    }
+}
+
+#[test]
+fn a_failure_action_that_downgrades_an_application_is_reported() {
+    let mut shop = shop_with(&[database("wiki:10")]);
     let mut upgraded = database("slow");
     upgraded.update.get_or_insert_default().failure_action = FailureAction::Rollback;
-    assert!(shop.start(&[upgraded]).notes.concat().contains("even on half-converted data"));
+    shop.start(&[upgraded]);
 
     // The earlier image crashes on the data, until the task history has only its attempts.
-    shop.0.agents.set_behaviour("mariadb:10", Behaviour::Crashes);
+    shop.0.agents.set_behaviour("wiki:10", Behaviour::Crashes);
     shop.report_slow_tasks(TaskState::Failed, "its health check failed");
     for seconds in [10, 3_000] {
         shop.0.run(seconds * SECOND).unwrap();

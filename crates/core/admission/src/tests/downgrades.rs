@@ -4,7 +4,7 @@ use test_state::World;
 use test_state::mounts::volume;
 use test_state::specs::{EditSpec, service};
 use types::claim::COPIES_LABEL;
-use types::service::{FailureAction, UpdateState, UpdateStatus};
+use types::service::{UpdateState, UpdateStatus};
 use types::writer::Writer;
 use types::{ServiceMode, ServiceSpec};
 
@@ -42,7 +42,11 @@ fn effects(before: &World, new: &ServiceSpec, state: UpdateState) -> Vec<Effect>
     let change =
         ServiceChange { name: "shop_db", old: Some(&old.spec), wanted: None, new: Some(new) };
     let consequences = review(&before.state, &after.state, &[change]);
-    consequences.into_iter().map(|one| one.effect).filter(Effect::is_about_image).collect()
+    consequences
+        .into_iter()
+        .map(|one| one.effect)
+        .filter(|effect| *effect == Effect::ImageDowngraded)
+        .collect()
 }
 
 #[test]
@@ -64,19 +68,6 @@ fn an_older_version_is_a_downgrade_and_so_is_a_rollback_to_an_image_of_unknown_a
 
     let job = db("postgres:15").with(|spec| spec.mode = ServiceMode::GlobalJob);
     assert_eq!(effects(&world, &job, Updating), []);
-}
-
-#[test]
-fn only_the_upgrade_of_a_database_is_warned_of_its_automatic_rollback() {
-    let upgrade = |repository: &str| {
-        let new = db(&format!("{repository}:17")).with(|spec| {
-            spec.update.get_or_insert_default().failure_action = FailureAction::Rollback;
-        });
-        effects(&written_by(&format!("{repository}:16")), &new, UpdateState::Updating)
-    };
-
-    assert_eq!(upgrade("postgres"), [Effect::FailureActionDowngrades]);
-    assert_eq!(upgrade("gitea"), []);
 }
 
 #[test]
