@@ -81,7 +81,7 @@ class Site:
             rig.on(host, f"docker import {image} postgres:test")
             rig.on(host, "sync -f /var/lib/docker")
 
-        self.start(1, "init")
+        self.start(1, "init --encrypt-traffic=false")
         token = self.ctl("join-token manager -q")
         for host in HOSTS[1:]:
             self.start(host, f"join --token {token} {rig.address(1)}:2377")

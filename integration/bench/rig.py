@@ -79,7 +79,8 @@ def form_swarmd(
     def start(host: int, verb: str) -> None:
         on(
             host,
-            f"{programs}/swarmd {verb} --detach --state-dir {STATE_DIR} --executor docker "
+            # Docker's swarm mode does not encrypt either. The flag of `init` overrides this.
+            f"env SWARMD_ENCRYPT_TRAFFIC=false {programs}/swarmd {verb} --detach --state-dir {STATE_DIR} --executor docker "
             f"--api unix://{swarmd_socket(host)} --advertise-addr {address(host)}",
         )
 

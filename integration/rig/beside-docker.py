@@ -74,7 +74,7 @@ def serve(host):
 
 def ours(programs, manager, worker):
     first, second = run(HOSTS, "ip", str(manager)), run(HOSTS, "ip", str(worker))
-    on(manager, f"{programs}/swarmd init {NODE} {first}")
+    on(manager, f"{programs}/swarmd init --encrypt-traffic=false {NODE} {first}")
     token = on(manager, f"{programs}/swarmctl join-token worker -q")
     on(worker, f"{programs}/swarmd join --token {token} {NODE} {second} {first}:2377")
     on(manager, f"{programs}/swarmctl network create front")

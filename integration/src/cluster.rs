@@ -70,6 +70,8 @@ pub struct Node {
     pub environment: Vec<(String, String)>,
     /// The soft and hard open file limits of the next process. Applies only on loopback.
     pub open_files: Option<(u32, u32)>,
+    /// Whether `init` on a rig gets the product's default for traffic encryption, instead of none.
+    pub encrypts_by_default: bool,
     child: Option<Child>,
 }
 
@@ -259,6 +261,7 @@ impl Cluster {
             flags: flags.iter().map(|&flag| flag.to_owned()).collect(),
             environment: Vec::new(),
             open_files: None,
+            encrypts_by_default: false,
             child: None,
             name,
         });
@@ -426,6 +429,10 @@ impl Cluster {
             Testbed::Rig(rig) => {
                 let mut command = rig.command(node + 1);
                 command.arg(self.binaries.swarmd());
+                // Hosts may have only `wireguard-go`, which is slow. Tests of encryption ask for it.
+                if !self.nodes[node].encrypts_by_default {
+                    command.env("SWARMD_ENCRYPT_TRAFFIC", "false");
+                }
                 command
             }
         };

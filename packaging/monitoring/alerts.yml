@@ -149,7 +149,7 @@ groups:
       - alert: SwarmdConfigurationProblem
         expr: >-
           max by (job, object, kind)
-          (swarm_problem{kind=~"encryption-pending|node-unencrypted|secret-driver|webhook-failing|token-.*|clock-jumped|clock-offset"})
+          (swarm_problem{kind=~"encryption-pending|node-unencrypted|secret-driver|webhook-failing|token-.*|join-token-expired|clock-jumped|clock-offset"})
         for: 5m
         labels:
           severity: warning

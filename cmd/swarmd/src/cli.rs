@@ -12,6 +12,9 @@ use types::Subnet;
 /// The default state directory.
 pub(crate) const STATE_DIR: &str = "/var/lib/swarmd";
 
+/// The environment variable of `init --encrypt-traffic`.
+pub(crate) const ENCRYPT_TRAFFIC: &str = "SWARMD_ENCRYPT_TRAFFIC";
+
 /// The default path of the control socket.
 pub(crate) const CONTROL_SOCKET: &str = "/run/swarmd/control.sock";
 
@@ -234,9 +237,11 @@ pub(crate) struct InitArgs {
     #[arg(long, env = "SWARMD_DATA_PATH_PORT", value_name = "PORT")]
     #[arg(value_parser = clap::value_parser!(u16).range(1_024..=49_151))]
     pub data_path_port: Option<u16>,
-    /// Encrypt all overlay networks and the routing mesh with WireGuard
-    #[arg(long)]
-    pub encrypt_traffic: bool,
+    /// Encrypt all overlay networks and the routing mesh with WireGuard [default: true, but a single
+    /// machine may lack WireGuard]
+    #[arg(long, env = ENCRYPT_TRAFFIC, value_name = "BOOL", require_equals = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    pub encrypt_traffic: Option<bool>,
     /// Enable autolock and print the unlock key, which managers then need after a restart
     #[arg(long)]
     pub autolock: bool,

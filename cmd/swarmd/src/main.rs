@@ -85,7 +85,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.command {
         Command::Init(args) => {
             join_token::discard()?;
-            if args.encrypt_traffic {
+            if args.encrypt_traffic == Some(true) {
                 node::check_wireguard().context("cannot use --encrypt-traffic")?;
             }
             let start_options = StartOptions {

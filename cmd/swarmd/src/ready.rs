@@ -55,7 +55,13 @@ fn write_ready(out: &mut impl Write, ready: &Ready) -> std::io::Result<()> {
         )?;
     }
 
-    if let Some(public) = ready.exposed_addr {
+    if ready.lacks_wireguard {
+        writeln!(
+            out,
+            "note: before another machine joins, install wireguard-tools here, and wireguard-go if \
+             the kernel has no WireGuard"
+        )?;
+    } else if let Some(public) = ready.exposed_addr {
         writeln!(
             out,
             "note: this machine has the public address {public}, and traffic between tasks is not \

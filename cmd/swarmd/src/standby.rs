@@ -176,8 +176,11 @@ impl Daemon {
                 self.enter(&node, start_options).await
             }
             Command::Init { node, address_pool, subnet_size, data_path_port, autolock, .. } => {
+                // Docker's API has no field for this.
+                let declines = std::env::var(cli::ENCRYPT_TRAFFIC).is_ok_and(|set| set == "false");
                 let start_options = StartOptions {
                     data_path_port,
+                    encrypt_traffic: declines.then_some(false),
                     address_pool: pool(&address_pool, subnet_size)?,
                     unlock_key: autolock.then(seal::Key::generate),
                     ..Start::Init.into()

@@ -8,7 +8,7 @@ pub(crate) struct StartOptions {
     pub managers: Vec<String>,
     pub address_pool: Option<AddressPool>,
     pub data_path_port: u16,
-    pub encrypt_traffic: bool,
+    pub encrypt_traffic: Option<bool>,
     pub standby: bool,
     pub unlock_key: Option<seal::Key>,
 }
@@ -20,7 +20,7 @@ impl From<Start> for StartOptions {
             managers: Vec::new(),
             address_pool: None,
             data_path_port: 0,
-            encrypt_traffic: false,
+            encrypt_traffic: None,
             standby: false,
             unlock_key: None,
         }

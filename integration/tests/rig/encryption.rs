@@ -367,7 +367,7 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
     let nat = "table ip test_nat { chain out { type nat hook postrouting priority 0; \
                udp sport 5001 snat to 198.18.0.2:40000; }; }";
     cluster.rig()?.on(2, &["nft", nat])?;
-    drop_input(&cluster, 2, "iifname eth0 meta l4proto udp ct state new drop;")?;
+    drop_input(&cluster, 2, "iifname eth0 udp sport 5001 ct state new drop;")?;
     let first = cluster.add(&[]);
     let init = ["init", "--encrypt-traffic", "--data-path-port=5000"];
     let wrong = [&init[..], &["--data-path-addr=198.18.0.77"]].concat();
@@ -376,10 +376,10 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
     cluster.start(first, &[&init[..], &["--data-path-addr=198.18.0.101"]].concat())?;
     cluster.ready(first)?;
     cluster.join(first, Role::Worker, &[])?;
-    let tool = sh(&cluster, 3, "command -v wg")?;
-    let hide = format!("mount --bind /dev/null {}", tool.trim());
-    sh(&cluster, 3, &hide)?;
-    cluster.join(first, Role::Worker, &[])?;
+    let third = cluster.join(first, Role::Worker, &[])?;
+    cluster.stop(third)?;
+    let tool = hide_wireguard(&cluster, 3)?;
+    cluster.resume(third)?;
 
     ctl(&cluster, "network create front")?;
     serve(&cluster, "web", "n2", "--network=front")?;
@@ -395,7 +395,7 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
     ctl(&cluster, waits)?;
     wait_output(&cluster, "node ls", "install wireguard-tools")?;
     wait_output(&cluster, "task explain waits.1", "cannot encrypt traffic, which needs")?;
-    sh(&cluster, 3, &format!("umount {}", tool.trim()))?;
+    sh(&cluster, 3, &format!("umount {tool}"))?;
     cluster.wait_running(0, "waits", 1, 2 * SOON)?;
 
     sh(&cluster, 1, "ip link set eth0 mtu 1400")?;
@@ -403,4 +403,54 @@ fn nodes_use_the_chosen_address_and_port_also_behind_nat_and_never_without_wireg
         let link = sh(cluster, 1, "ip -n swarmd-wg link show swarmd-wg")?;
         Ok(link.contains(" mtu 1320 ").then_some(()))
     })
+}
+
+/// Makes `wg` unusable on a host, and returns the path to unmount.
+fn hide_wireguard(cluster: &Cluster, host: usize) -> Result<String> {
+    let tool = sh(cluster, host, "command -v wg")?.trim().to_owned();
+    sh(cluster, host, &format!("mount --bind /dev/null {tool}"))?;
+    Ok(tool)
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_new_cluster_encrypts_and_refuses_a_join_that_could_not() -> Result<()> {
+    let Some(mut cluster) = empty_cluster(2)? else {
+        return Ok(());
+    };
+    let (first, second) = (cluster.add(&[]), cluster.add(&[]));
+    let tool = hide_wireguard(&cluster, 1)?;
+    hide_wireguard(&cluster, 2)?;
+    cluster.node_mut(first).encrypts_by_default = true;
+    cluster.start(first, &["init"])?;
+    cluster.ready(first)?;
+    ensure!(cluster.node(first).stdout_text().contains("install wireguard-tools"));
+    ctl(&cluster, "network create front")?;
+    serve(&cluster, "client", "n1", "--network=front")?;
+
+    let (token, seed) = (cluster.token(first, Role::Worker)?, cluster.node(first).endpoint());
+    let join = ["join", "--detach", "--token", &token, &seed];
+    let refuses = |cluster: &Cluster, cause: &str| {
+        let stderr = cluster.swarmd(second, &join)?.refused(1)?;
+        ensure!(stderr.contains(cause), "{stderr}");
+        ensure!(cluster.list_nodes(first)?.len() == 1, "the refused machine is a node");
+        Ok(())
+    };
+    refuses(&cluster, "this machine needs swarmd with Docker, wireguard-tools")?;
+    sh(&cluster, 2, &format!("umount {tool}"))?;
+    refuses(&cluster, "node n1 needs")?;
+
+    sh(&cluster, 1, &format!("umount {tool}"))?;
+    drop_input(&cluster, 2, "udp dport 4790 drop;")?;
+    refuses(&cluster, "open 4790/udp")?;
+    drop_input(&cluster, 2, "")?;
+
+    cluster.wait("n1 to find WireGuard", 3 * SOON, |cluster| {
+        Ok(ctl(cluster, "node inspect n1")?.contains("swarmd-wireguard").then_some(()))
+    })?;
+    cluster.start(second, &["join", "--token", &token, &seed])?;
+    cluster.ready(second)?;
+    serve(&cluster, "web", "n2", "--network=front")?;
+    ensure!(!is_visible(&cluster, || get(&cluster, "client", "web"))?);
+    Ok(())
 }

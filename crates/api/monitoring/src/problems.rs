@@ -184,6 +184,15 @@ fn of_encryption(state: &State) -> Vec<Problem> {
         problems.push(problem("encryption-pending", false, ("cluster", ""), &text));
     }
 
+    if control::network::data_path::by_default::is_overdue(state) {
+        let text = format!(
+            "traffic is not encrypted yet: not all nodes can run WireGuard\n\
+             hint: each node needs {}",
+            types::data_path::REQUIREMENTS
+        );
+        problems.push(problem("encryption-pending", false, ("cluster", ""), &text));
+    }
+
     let nodes = state.nodes().iter();
     for node in nodes.filter(|node| may_send_cleartext(state, node)) {
         let name = state.node_name(node.id);

@@ -411,7 +411,8 @@ step_enter() {
     # The daemon must not choose host processes because the engine is not ready.
     export SWARMD_EXECUTOR=docker
     if [ -z "$manager" ]; then
-        [ "$encrypt" != yes ] || flags+=(--encrypt-traffic)
+        # The flag of the last release takes no value.
+        if [ "$encrypt" = yes ]; then flags+=(--encrypt-traffic); else export SWARMD_ENCRYPT_TRAFFIC=false; fi
         quietly with_settings init "${flags[@]}" </dev/null
     else
         quietly with_settings join "${flags[@]}" --token-file - "$manager" < <(echo "$token")

@@ -54,7 +54,9 @@ impl State {
 fn needs_newest_level(object: &Object) -> bool {
     match object {
         Object::Cluster(cluster) => {
-            cluster.token_ages != TokenAges::default() || !cluster.refused_joins.is_empty()
+            cluster.token_ages != TokenAges::default()
+                || !cluster.refused_joins.is_empty()
+                || cluster.wants_encryption.is_some()
         }
         Object::Target(target) => target.default_since.is_set(),
         Object::Operation(operation) => {

@@ -96,6 +96,8 @@ table! {
         RunOptions => (FEATURE, "run-options"),
         /// It isolates the tasks of [copies](crate::copies), and deletes their volumes.
         StackCopies => (FEATURE, "stack-copies"),
+        /// Its kernel has WireGuard, so that encryption costs little.
+        KernelWireGuard => (FEATURE, "kernel-wireguard"),
     }
 }
 
@@ -268,7 +270,7 @@ mod tests {
     use super::*;
 
     /// The entries that releases have stored and sent. Never change one.
-    const RELEASED: [(Capability, &str, &str); 19] = [
+    const RELEASED: [(Capability, &str, &str); 20] = [
         (Capability::OverlayNetworks, "Network", "swarmd"),
         (Capability::Encryption, "Network", "swarmd-wireguard"),
         (Capability::InterfaceSysctls, "Network", "swarmd-interface-sysctls"),
@@ -288,6 +290,7 @@ mod tests {
         (Capability::HostPaths, "Feature", "host-path"),
         (Capability::RunOptions, "Feature", "run-options"),
         (Capability::StackCopies, "Feature", "stack-copies"),
+        (Capability::KernelWireGuard, "Feature", "kernel-wireguard"),
     ];
 
     const RELEASED_FAMILIES: [(Family, &str, &str); 6] = [

@@ -118,6 +118,9 @@ pub struct Cluster {
     pub vxlan_udp_port: u32,
     /// Whether all traffic between tasks is encrypted.
     pub traffic_encryption: TrafficEncryption,
+    /// Whether the cluster is to encrypt as soon as its nodes can. It is `None` in an upgraded
+    /// cluster until an admin turns encryption off.
+    pub wants_encryption: Option<bool>,
     /// Incrementing this counter makes every node rotate its WireGuard key.
     pub traffic_key_generation: u64,
     /// The feature level that every manager supports; rises only when all do.
@@ -158,6 +161,7 @@ impl Cluster {
             subnet_size: 0,
             vxlan_udp_port: 0,
             traffic_encryption: TrafficEncryption::Off,
+            wants_encryption: None,
             traffic_key_generation: 0,
             feature_level: 0,
             volume_policy: VolumePolicy::default(),

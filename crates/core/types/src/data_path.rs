@@ -8,6 +8,20 @@ use crate::{Capability, Node, NodeId, NodeState, Timestamp};
 pub const REQUIREMENTS: &str =
     "swarmd with Docker, wireguard-tools, and wireguard-go if the kernel has no WireGuard";
 
+/// The metadata key under which a joining machine with overlay networks says whether it can encrypt,
+/// as `true` or `false`.
+pub const CAN_ENCRYPT_KEY: &str = "swarm-can-encrypt";
+
+/// The metadata key under which a manager of an encrypted cluster tells a joining machine its
+/// WireGuard endpoint: the caller's address as the manager sees it, with the cluster's port.
+pub const ENDPOINT_KEY: &str = "swarm-wireguard-endpoint";
+
+/// The metadata key with which that machine asks the manager to send [`PROBE`] to that endpoint.
+pub const PROBE_KEY: &str = "swarm-wireguard-probe";
+
+/// The datagram that shows a joining machine that its WireGuard port is open.
+pub const PROBE: &[u8] = b"swarmd port probe";
+
 /// The maximum number of interfaces, and of addresses, that are stored per node.
 pub const LINKS_MAX: usize = 32;
 

@@ -25,6 +25,9 @@ pub const WAITING_TASKS: u32 = 8;
 /// A snapshot that is due is required.
 pub const REQUIRED_SNAPSHOTS: u32 = 8;
 
+/// Traffic is encrypted unless an admin has turned that off.
+pub const DEFAULT_ENCRYPTION: u32 = 8;
+
 /// The cluster label that holds the [`LevelPolicy`].
 pub const POLICY_LABEL: &str = "swarmd.feature-level";
 

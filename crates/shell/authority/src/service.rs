@@ -8,6 +8,7 @@ use cluster_state::{Draft, State};
 use control::ControlError;
 use control::ca::certificate;
 use control::ca::join_tokens::{self, Admission};
+use control::network::data_path::by_default;
 use control::node::witness;
 use pki::Serial;
 use tonic::{Request, Response, Status};
@@ -30,6 +31,8 @@ pub struct Newcomer {
     pub is_witness: bool,
     /// The address from which it calls.
     pub from: Option<IpAddr>,
+    /// Whether it can encrypt traffic; `None` if it has no overlay networks, or does not say.
+    pub can_encrypt: Option<bool>,
 }
 
 /// The interface that the CA needs from its manager.
@@ -79,7 +82,7 @@ impl<H: Host> Authority<H> {
         csr: Vec<u8>,
         newcomer: Newcomer,
     ) -> Result<Arc<Node>, Status> {
-        let Newcomer { availability, is_swarmd, is_witness, from } = newcomer;
+        let Newcomer { availability, is_swarmd, is_witness, from, can_encrypt } = newcomer;
         let cluster = self.cluster()?;
         let admit = |draft: &mut Draft| join_tokens::admit(draft, token, from, &mut H::entropy());
         let role = match self.host.commit(admit).await? {
@@ -101,6 +104,9 @@ impl<H: Host> Authority<H> {
             // The token may have been revoked while the certificate was signed.
             if let Some(current) = draft.state().cluster() {
                 join_tokens::role_of(current, token)?;
+            }
+            if let Some(can_encrypt) = can_encrypt {
+                by_default::check_join(draft, can_encrypt)?;
             }
             certificate::register_node(draft, node)
         };

@@ -97,6 +97,11 @@ impl LazyPlane {
         self.plane.get().map(Arc::as_ref)
     }
 
+    /// Returns whether this machine can encrypt traffic, or `None` unless the plane runs.
+    pub fn can_encrypt(&self) -> Option<bool> {
+        self.get().map(|plane| plane.wireguard.can_encrypt())
+    }
+
     /// Returns the latest network state from the managers.
     pub fn attached(&self) -> Option<NodeNetworks> {
         self.get()?.desired.borrow().clone()
@@ -276,6 +281,7 @@ impl Plane {
         let blocks_mesh = self.problems.has(Topic::BlockedMesh);
         let features = [
             (Capability::Encryption, self.wireguard.can_encrypt()),
+            (Capability::KernelWireGuard, self.wireguard.is_in_kernel),
             (Capability::InterfaceSysctls, sets_sysctls),
             (Capability::Ipv6, family::has_ipv6()),
             (Capability::PortScopes, true),

@@ -62,13 +62,17 @@ pub(crate) struct Status {
     /// Whether the first check has run. Before it, an earlier process's interface may be in use.
     is_known: AtomicBool,
     can_encrypt: AtomicBool,
+    /// Whether the kernel had WireGuard when the plane started.
+    pub(crate) is_in_kernel: bool,
     /// Addresses at which this node has reached other nodes by other means.
     proven_addresses: watch::Sender<BTreeMap<NodeId, IpAddr>>,
 }
 
 impl Status {
     pub(crate) async fn new() -> Arc<Self> {
+        let in_kernel = on_own_thread(|| Ok(device::is_in_kernel())).await;
         Arc::new(Self {
+            is_in_kernel: in_kernel.unwrap_or(false),
             report: watch::Sender::new(None),
             is_known: AtomicBool::new(false),
             can_encrypt: on_own_thread(check_wireguard).await.is_ok().into(),

@@ -147,7 +147,7 @@ impl Services {
 
         Self {
             alerts: Alerts::new(store.clone(), quorum.clone(), observed.clone(), own),
-            ca: CaApi::new(authority, root_pem, control.clone(), config.key_store.clone()),
+            ca: CaApi::new(authority, root_pem, control.clone(), config.key_store.clone(), own),
             networks: NetworksApi::new(registry, store.clone(), control.clone()),
             cluster: ClusterApi::new(store.clone(), quorum.clone(), control.clone(), observed, own),
             builds: BuildBroker::new(store.clone()),

@@ -39,6 +39,8 @@ pub struct Seed {
     pub data_path_port: u16,
     /// Whether all traffic between tasks is encrypted.
     pub encrypts_traffic: bool,
+    /// Whether the cluster encrypts as soon as its nodes can.
+    pub wants_encryption: bool,
 }
 
 /// Creates the cluster object and this manager's node object where they are missing.
@@ -114,6 +116,7 @@ pub(crate) fn initial_cluster(seed: &Seed) -> Cluster {
         } else {
             types::data_path::TrafficEncryption::Off
         },
+        wants_encryption: Some(seed.wants_encryption),
         ..Cluster::new(seed.cluster_id, spec)
     };
     seal::set_unlock_key(&mut cluster, seed.unlock_key.as_ref());

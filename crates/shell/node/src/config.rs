@@ -123,8 +123,8 @@ pub struct DataPathOptions {
     pub addr: Option<String>,
     /// The UDP port of a new cluster, or 0 for the default.
     pub port: u16,
-    /// Whether a new cluster encrypts all traffic.
-    pub encrypt: bool,
+    /// Whether a new cluster encrypts all traffic. With `None`, it does as soon as it can.
+    pub encrypt: Option<bool>,
 }
 
 /// The saved settings of a node's executor.

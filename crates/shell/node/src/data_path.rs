@@ -40,7 +40,7 @@ const LINKS_PERIOD: Duration = Duration::from_secs(2);
 const START_PERIOD: Duration = Duration::from_millis(200);
 
 /// Resolves an IP address or interface name to a local address, preferring IPv4.
-fn local_address(given: &str) -> Option<IpAddr> {
+pub(crate) fn local_address(given: &str) -> Option<IpAddr> {
     fixed_addresses()
         .into_iter()
         .filter(|interface| interface.ip().is_ipv4() || !interface.is_link_local())

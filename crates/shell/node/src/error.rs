@@ -206,6 +206,19 @@ pub enum NodeError {
     /// The join token is for another root CA.
     #[error("cannot join: {0}")]
     TokenOfOtherRoot(String),
+    /// A firewall keeps the encrypted traffic of the cluster from this machine.
+    #[error(
+        "cannot join through {addr}: the cluster encrypts the traffic between its nodes, and the \
+         manager does not reach this machine at {endpoint} over UDP\n\
+         hint: open {}/udp between the machines, also in your cloud provider's firewall",
+        .endpoint.port()
+    )]
+    WireGuardPort {
+        /// The address given.
+        addr: String,
+        /// This machine's address, with WireGuard's port.
+        endpoint: std::net::SocketAddr,
+    },
     /// No manager could be reached.
     #[error("cannot join through {addr}: {source}")]
     Dial {

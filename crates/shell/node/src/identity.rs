@@ -7,3 +7,4 @@ pub(crate) mod expired;
 pub(crate) mod files;
 pub(crate) mod key_files;
 pub(crate) mod renewal;
+pub(crate) mod wireguard_port;

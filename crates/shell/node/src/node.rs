@@ -34,6 +34,7 @@ use crate::config::{NodeConfig, RestoreOptions, Start};
 use crate::connect::{self, MemberConnect};
 use crate::error::NodeError;
 use crate::handle::{Handle, RunningManager};
+use crate::identity::wireguard_port;
 use crate::identity::{bootstrap, clock_skew, enroll, expired, files, key_files};
 use crate::images::source::ManagerImageSource;
 use crate::keep_alive::Handover;
@@ -72,6 +73,8 @@ pub struct Ready {
     pub unreached_managers: Vec<String>,
     /// A public address of this machine, if it has just created a cluster without encryption.
     pub exposed_addr: Option<std::net::IpAddr>,
+    /// Whether this node has just created a cluster that needs WireGuard before another node joins.
+    pub lacks_wireguard: bool,
     /// The join token for workers, if this node has just created the cluster.
     pub worker_token: Option<String>,
     /// The unlock key, if this node has just created a cluster with autolock.
@@ -108,6 +111,8 @@ pub struct Node {
     is_new_cluster: bool,
     /// Whether it creates a cluster that does not encrypt its traffic.
     starts_cleartext: bool,
+    /// Whether it does so although it should, because this machine cannot.
+    lacks_wireguard: bool,
     resumed: bool,
     /// The manager's address, if this start has joined a cluster.
     joined_at: Option<String>,
@@ -207,7 +212,11 @@ async fn join(
     } else {
         enroll::Wish::Node(config.availability)
     };
-    let credentials = enroll::first_as(addr, token, wish, None).await?;
+    let can_encrypt = config.plane.can_encrypt();
+    if can_encrypt == Some(true) {
+        Box::pin(wireguard_port::check(addr, saved.data_path_addr.as_deref())).await?;
+    }
+    let credentials = enroll::first_as(addr, token, wish, can_encrypt, None).await?;
 
     // An interrupted `init` may have left a root key, with which a manager that fails to join would
     // create its own cluster.
@@ -359,6 +368,17 @@ fn open_state_dir(config: &NodeConfig) -> Result<(StateDir, SavedState), NodeErr
     Ok((dir, saved))
 }
 
+/// Whether a cluster that this node creates encrypts its traffic at once.
+fn encrypts_from_start(config: &NodeConfig) -> bool {
+    config.data_path.encrypt.or_else(|| config.plane.can_encrypt()).unwrap_or(false)
+}
+
+fn lacks_wireguard(config: &NodeConfig) -> bool {
+    matches!(config.start, Start::Init)
+        && config.data_path.encrypt.is_none()
+        && config.plane.can_encrypt() == Some(false)
+}
+
 /// Merges this start's configuration into the saved state.
 fn merge_config(saved: &mut SavedState, config: &NodeConfig, addresses: &Addresses) {
     if let Some(addr) = config.given_managers().find(|addr| *addr != addresses.advertise) {
@@ -369,7 +389,8 @@ fn merge_config(saved: &mut SavedState, config: &NodeConfig, addresses: &Address
     }
     if matches!(config.start, Start::Init) {
         saved.data_path_port = config.data_path.port;
-        saved.encrypts_traffic = config.data_path.encrypt;
+        saved.encrypts_traffic = encrypts_from_start(config);
+        saved.wants_encryption = config.data_path.encrypt != Some(false);
     }
     saved.runner.clone_from(&config.runner);
     addresses.save_to(saved);
@@ -587,7 +608,8 @@ impl Node {
             plane: config.plane.clone(),
             proxy_dir: ingress::dir(&worker_dir),
             is_new_cluster: matches!(config.start, Start::Init),
-            starts_cleartext: matches!(config.start, Start::Init) && !config.data_path.encrypt,
+            starts_cleartext: matches!(config.start, Start::Init) && !encrypts_from_start(&config),
+            lacks_wireguard: lacks_wireguard(&config),
             resumed: matches!(config.start, Start::Run { .. }),
             joined_at: config.join_addr().map(str::to_owned),
             restored: startup.restored,
@@ -644,6 +666,7 @@ impl Node {
             other_addrs: data_path::alternatives(&self.addresses),
             unreached_managers,
             exposed_addr: if has_open_networks { data_path::public_address() } else { None },
+            lacks_wireguard: self.lacks_wireguard,
             worker_token: self.worker_token(),
             unlock_key: if self.is_new_cluster { self.key_store.unlock_key() } else { None },
             restored: self.restored.clone(),

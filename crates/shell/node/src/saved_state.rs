@@ -40,6 +40,9 @@ pub struct SavedState {
     pub data_path_port: u16,
     /// Whether `init` enabled traffic encryption.
     pub encrypts_traffic: bool,
+    /// Whether the cluster from `init` encrypts as soon as its nodes can.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub wants_encryption: bool,
     /// The IP address or interface for the traffic of tasks, if one was chosen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_path_addr: Option<String>,

@@ -114,6 +114,7 @@ fn a_worker_gets_the_right_token_and_starts_over() -> Result<()> {
     ctl(cluster, "cluster update --worker-token-lifetime 59m")?.refused(1)?;
     advice("first run `swarmctl cluster update --worker-token-lifetime 8760h`").run(cluster, 0)?;
     advice("get the current token with `swarmctl join-token worker`").run(cluster, 0)?;
+    advice("run `swarmctl cluster update --encrypt-traffic=false` on a manager").run(cluster, 0)?;
 
     let dir = state_dir(cluster, node);
     let key = cluster.node(node).state_dir.join("certificates/swarm-node.key");

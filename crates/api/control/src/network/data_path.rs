@@ -4,6 +4,7 @@
 //! wait for a step, so the leader takes each step when a report arrives. It decides from the report
 //! and the cluster state alone, so a new leader can continue at any point.
 
+pub mod by_default;
 #[cfg(test)]
 mod tests;
 
@@ -94,6 +95,8 @@ pub fn report(
     report: &DataPathReport,
     now: Timestamp,
 ) -> Result<()> {
+    by_default::start(draft)?;
+
     let state = draft.state().clone();
     let known = state.nodes().get(node).ok_or_else(|| ControlError::not_found(Kind::Node, node))?;
     if let Some(addr) = report.addr.filter(|a| a.is_unspecified() || a.is_multicast()) {
@@ -225,6 +228,10 @@ fn free_address(state: &State) -> Ipv4Addr {
 /// # Errors
 /// If a node cannot encrypt, or the cluster cannot use WireGuard.
 pub fn set_encryption(draft: &mut Draft, request: &pb::SetEncryptionRequest) -> Result<bool> {
+    if !request.enabled {
+        by_default::decline(draft)?;
+    }
+
     let state = draft.state().clone();
     let current = cluster(&state)?.traffic_encryption;
     let wanted = if !request.enabled {

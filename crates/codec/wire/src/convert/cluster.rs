@@ -241,6 +241,7 @@ impl TryFrom<api::Cluster> for Cluster {
             subnet_size: cluster.subnet_size,
             vxlan_udp_port: cluster.vxlanudp_port,
             traffic_encryption: types::data_path::TrafficEncryption::Off,
+            wants_encryption: None,
             kept_logs: types::kept_logs::KeptLogs::default(),
             mutes: Vec::new(),
             clock_leads: Vec::new(),

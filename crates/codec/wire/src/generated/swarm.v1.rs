@@ -1504,6 +1504,9 @@ pub struct ClusterRecord {
     pub manager_token: ::core::option::Option<TokenAgeRecord>,
     #[prost(message, repeated, tag = "1832")]
     pub refused_joins: ::prost::alloc::vec::Vec<RefusedJoinRecord>,
+    /// Absent in an upgraded cluster, until an admin turns encryption off.
+    #[prost(bool, optional, tag = "1833")]
+    pub wants_encryption: ::core::option::Option<bool>,
 }
 /// The age of a join token, and the token that it has replaced.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

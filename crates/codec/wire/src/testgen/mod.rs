@@ -199,6 +199,7 @@ impl Gen {
             keep_removed: None,
             remove_down_nodes_after: None,
             traffic_encryption: types::data_path::TrafficEncryption::Off,
+            wants_encryption: None,
             kept_logs: types::kept_logs::KeptLogs::default(),
             mutes: Vec::new(),
             clock_leads: Vec::new(),

@@ -48,6 +48,7 @@ fn object(g: &mut Gen) -> Object {
             };
             cluster.traffic_encryption = g.pick(&[Off, Preparing, On]);
             cluster.traffic_key_generation = g.number();
+            cluster.wants_encryption = Some(cluster.keep_images);
             add_token_expiry(&mut cluster);
             cluster.into()
         }

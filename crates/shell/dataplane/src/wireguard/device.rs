@@ -57,16 +57,17 @@ fn no_implementation() -> CommandError {
 /// # Errors
 /// If it cannot. The message names the package to install.
 pub fn check_wireguard() -> Result<(), CommandError> {
-    const TRIAL: &str = "swarmd-wg-try";
     Tool::Wg.run(&["--version"])?;
-    if has_userspace() {
-        return Ok(());
-    }
+    if has_userspace() || is_in_kernel() { Ok(()) } else { Err(no_implementation()) }
+}
+
+/// Finds out whether the kernel has WireGuard.
+pub(super) fn is_in_kernel() -> bool {
+    const TRIAL: &str = "swarmd-wg-try";
 
     // The removal decides, because an interrupted check may have left the device behind.
     let _added = Tool::Ip.run(&["link", "add", TRIAL, "type", "wireguard"]);
-    let removed = Tool::Ip.run(&["link", "del", TRIAL]);
-    removed.map(drop).map_err(|_| no_implementation())
+    Tool::Ip.run(&["link", "del", TRIAL]).is_ok()
 }
 
 /// Replaces this process with `wireguard-go`, which continues in the background. Returns only if

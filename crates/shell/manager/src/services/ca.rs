@@ -1,5 +1,6 @@
 //! Serves SwarmKit's `CA` and `NodeCA`, and connects [`authority`] to the replicated store.
 
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use authority::{Authority, Host, Newcomer};
@@ -11,12 +12,14 @@ use raft_store::entropy::SystemEntropy;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
 use transport::Caller;
+use types::data_path::{CAN_ENCRYPT_KEY, ENDPOINT_KEY, PROBE, PROBE_KEY};
 use types::node::{Availability, IssuanceState, MANAGER_TIME_KEY, OWN_AGENT_LABEL};
-use types::{Entropy, Timestamp, witness};
+use types::{Entropy, NodeId, Timestamp, witness};
 use wire::api;
 
 use crate::services::control_api::ControlApi;
 use crate::services::control_api::status::{OrStatus, error_status, write_status};
+use control::network::data_path::by_default::port_to_probe;
 use control::{ControlError, crud};
 
 /// Serves certificates.
@@ -26,6 +29,7 @@ pub struct CaApi {
     root_pem: Arc<[u8]>,
     control: ControlApi,
     key_store: KeyStore,
+    own: NodeId,
     pub(crate) authority: Arc<Authority<StoreHost>>,
 }
 
@@ -36,12 +40,14 @@ impl CaApi {
         root_pem: Arc<[u8]>,
         control: ControlApi,
         key_store: KeyStore,
+        own: NodeId,
     ) -> Self {
         Self {
             store: authority.host.0.clone(),
             root_pem,
             control,
             key_store,
+            own,
             authority: Arc::new(authority),
         }
     }
@@ -83,10 +89,24 @@ fn read_availability(given: api::node_spec::Availability) -> Availability {
     }
 }
 
+/// Returns where WireGuard would reach a caller that joins over IPv4, if it has to.
+fn wireguard_endpoint(state: &State, manager: NodeId, caller: &Caller) -> Option<SocketAddr> {
+    let ip = caller.remote_addr?.ip().to_canonical();
+    let port = port_to_probe(state, manager)?;
+    ip.is_ipv4().then(|| SocketAddr::new(ip, port))
+}
+
+/// Sends one short datagram. It goes only to the caller's own address, which TCP has verified.
+fn send_probe(endpoint: SocketAddr) -> std::io::Result<()> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+    socket.set_nonblocking(true)?;
+    socket.send_to(PROBE, endpoint).map(drop)
+}
+
 impl rpc::api::ca_server::Ca for CaApi {
     async fn get_root_ca_certificate(
         &self,
-        _: Request<api::GetRootCaCertificateRequest>,
+        request: Request<api::GetRootCaCertificateRequest>,
     ) -> Result<Response<api::GetRootCaCertificateResponse>, Status> {
         let state = self.store.state();
         let stored = state.cluster().map(|cluster| cluster.root_ca.ca_cert.clone());
@@ -97,6 +117,15 @@ impl rpc::api::ca_server::Ca for CaApi {
         let time = AsciiMetadataValue::from(clock::now().0);
         reply.metadata_mut().insert(MANAGER_TIME_KEY, time);
         crate::previous::announce_witnesses(reply.metadata_mut());
+
+        if let Some(endpoint) = wireguard_endpoint(&state, self.own, Caller::of(&request)?) {
+            if let Ok(value) = endpoint.to_string().parse::<AsciiMetadataValue>() {
+                reply.metadata_mut().insert(ENDPOINT_KEY, value);
+            }
+            if request.metadata().contains_key(PROBE_KEY) {
+                send_probe(endpoint).map_err(|error| Status::unavailable(error.to_string()))?;
+            }
+        }
         Ok(reply)
     }
 
@@ -118,9 +147,10 @@ impl rpc::api::node_ca_server::NodeCa for CaApi {
         let from = Caller::of(&request)?.remote_addr.map(|addr| addr.ip());
         let is_swarmd = request.metadata().contains_key(OWN_AGENT_LABEL);
         let is_witness = request.metadata().contains_key(witness::METADATA_KEY);
+        let can_encrypt = request.metadata().get(CAN_ENCRYPT_KEY).map(|value| value == "true");
         let request = request.into_inner();
         let availability = read_availability(request.availability());
-        let newcomer = Newcomer { availability, is_swarmd, is_witness, from };
+        let newcomer = Newcomer { availability, is_swarmd, is_witness, from, can_encrypt };
         let authority = &self.authority;
         let csr = request.csr;
 

@@ -64,6 +64,7 @@ pub(crate) fn generate(availability: Availability) -> Result<NewCluster, NodeErr
         unlock_key: None,
         data_path_port: 0,
         encrypts_traffic: false,
+        wants_encryption: false,
     };
     Ok(NewCluster { node, seed })
 }
@@ -138,6 +139,7 @@ pub(crate) fn unfinished_seed(
     Ok(Some(Seed {
         data_path_port: saved.data_path_port,
         encrypts_traffic: saved.encrypts_traffic,
+        wants_encryption: saved.wants_encryption,
         cluster_id: node.identity.cluster_id,
         root_cert: node.roots.pem().to_vec(),
         root_key: SecretBytes::new(key_files::read(dir.key_store(), ROOT_KEY_FILE)?),

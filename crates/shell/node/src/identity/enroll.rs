@@ -19,6 +19,7 @@ use tonic::Code;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use transport::{DialError, Dialer, Network};
+use types::data_path::CAN_ENCRYPT_KEY;
 use types::node::{Availability, OWN_AGENT_LABEL};
 use types::{Entropy, witness};
 use wire::api;
@@ -163,14 +164,15 @@ pub async fn first(
     availability: Availability,
     network: Option<Arc<dyn Network>>,
 ) -> Result<NodeCredentials, NodeError> {
-    first_as(addr, token, Wish::Node(availability), network).await
+    first_as(addr, token, Wish::Node(availability), None, network).await
 }
 
-/// Like [`first`], for any kind of node.
+/// Like [`first`], for any kind of node. `can_encrypt` is `None` without overlay networks.
 pub(crate) async fn first_as(
     addr: &str,
     token: &str,
     wish: Wish,
+    can_encrypt: Option<bool>,
     network: Option<Arc<dyn Network>>,
 ) -> Result<NodeCredentials, NodeError> {
     let parsed: JoinToken =
@@ -184,7 +186,7 @@ pub(crate) async fn first_as(
     let roots = Box::pin(retry(CLOSED_PORT_TIMEOUT, is_closed, contact)).await?;
 
     let dialer = Dialer::first_certificate(roots.clone())?.on(network);
-    let request = |csr: Vec<u8>| first_request(csr, token, wish);
+    let request = |csr: Vec<u8>| first_request(csr, token, wish, can_encrypt);
 
     // All attempts use the same CSR, by which managers recognize a retry.
     let (csr, key) = Csr::generate().map_err(identity_error)?;
@@ -195,10 +197,20 @@ pub(crate) async fn first_as(
     retry(JOIN_TIMEOUT, is_temporarily_down, attempt).await
 }
 
-fn first_request(csr: Vec<u8>, token: &str, wish: Wish) -> CertificateRequest {
+fn first_request(
+    csr: Vec<u8>,
+    token: &str,
+    wish: Wish,
+    can_encrypt: Option<bool>,
+) -> CertificateRequest {
     let token = token.trim().to_owned();
     let message = api::IssueNodeCertificateRequest { csr, token, ..Default::default() };
     let mut request = tonic::Request::new(message);
+
+    if let Some(can_encrypt) = can_encrypt {
+        let value = MetadataValue::from_static(if can_encrypt { "true" } else { "false" });
+        request.metadata_mut().insert(CAN_ENCRYPT_KEY, value);
+    }
 
     match wish {
         Wish::Node(availability) => request.get_mut().set_availability(availability.into()),

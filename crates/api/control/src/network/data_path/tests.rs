@@ -325,3 +325,78 @@ fn rotations_converge_despite_lost_nodes_restarts_and_new_leaders() {
         }
     }
 }
+
+impl World {
+    fn new_cluster(nodes: &[bool]) -> Self {
+        let mut world = Self::new(nodes);
+        world.edit_cluster(|cluster| cluster.wants_encryption = Some(true));
+        world
+    }
+
+    fn install(&mut self, n: u8, capability: Capability) {
+        self.edit_node(n.into(), |node| {
+            Arc::make_mut(node.description.as_mut().unwrap()).engine.plugins.push(capability);
+        });
+    }
+
+    fn join(&mut self, can_encrypt: bool) -> Result<()> {
+        self.edit(|draft, _| by_default::check_join(draft, can_encrypt))
+    }
+
+    /// Returns the mode after node 1 has reported that it has no tunnel.
+    fn mode_after_report(&mut self) -> TrafficEncryption {
+        self.edit(|draft, now| report(draft, id(1), &DataPathReport::default(), now)).unwrap();
+        self.state.cluster().unwrap().traffic_encryption
+    }
+}
+
+#[test]
+fn one_machine_needs_wireguard_only_when_a_second_joins() {
+    let mut world = World::new_cluster(&[false]);
+    assert_eq!(world.mode_after_report(), TrafficEncryption::Off);
+    assert!(!by_default::is_overdue(&world.state));
+
+    let refusal = world.join(true).unwrap_err().to_string();
+    assert!(refusal.contains("hint: node ") && refusal.contains("wireguard-tools"), "{refusal}");
+
+    world.install(1, Capability::Encryption);
+    world.join(true).unwrap();
+    assert!(must_encrypt(&world.state));
+
+    let refusal = world.join(false).unwrap_err().to_string();
+    assert!(refusal.contains("this machine needs"), "{refusal}");
+}
+
+#[test]
+fn a_manager_without_networks_admits_one_machine_without_wireguard() {
+    World::new_cluster(&[]).join(false).unwrap();
+
+    // Two can get in if they join at the same moment, or with the last release.
+    assert!(by_default::is_overdue(&World::new_cluster(&[false, true]).state));
+}
+
+#[test]
+fn an_upgraded_cluster_encrypts_only_if_every_kernel_has_wireguard() {
+    let mut world = World::new(&[true, true]);
+    world.install(1, Capability::KernelWireGuard);
+    assert_eq!(world.mode_after_report(), TrafficEncryption::Off);
+    world.join(false).unwrap();
+
+    world.mark(2, NodeState::Down);
+    world.install(2, Capability::KernelWireGuard);
+    assert_eq!(world.mode_after_report(), TrafficEncryption::Off);
+
+    world.mark(2, NodeState::Ready);
+    assert_eq!(world.mode_after_report(), TrafficEncryption::Preparing);
+}
+
+#[test]
+fn encryption_stays_off_once_an_admin_has_said_so() {
+    for mut world in [World::new(&[true]), World::new_cluster(&[true])] {
+        world.set(false, false).unwrap();
+        world.install(1, Capability::KernelWireGuard);
+
+        assert_eq!(world.mode_after_report(), TrafficEncryption::Off);
+        world.join(false).unwrap();
+    }
+}
