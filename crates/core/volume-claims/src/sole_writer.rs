@@ -28,7 +28,9 @@ fn sole_mounts<'a>(
 
     written_mounts(spec).filter(|mount| !mount.is_multi_writer() && !is_per_task(mount)).filter(
         move |mount| {
-            (is_replicated && (is_single || is_per_slot(mount))) || directories.contains(mount)
+            let has_one_replica = is_replicated && (is_single || is_per_slot(mount));
+            (has_one_replica && !host_path::is_disposable(&mount.target))
+                || directories.contains(mount)
         },
     )
 }

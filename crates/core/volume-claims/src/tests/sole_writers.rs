@@ -49,6 +49,9 @@ fn a_mount_has_one_writer_unless_replicas_or_a_key_say_otherwise() {
         assert_eq!(sole_mount(&spec("app", replicas, &[text])).is_some(), is_sole, "{text}");
     }
 
+    let logs = edited(spec("app", 1, &["v"]), |c| c.mounts[0].target = "/app/logs".to_owned());
+    assert!(sole_mount(&logs).is_none());
+
     let global = ServiceSpec { mode: ServiceMode::Global, ..database("db", 1, "v") };
     assert!(sole_mount(&global).is_some());
 }
