@@ -8,13 +8,14 @@
 //! further condition, such as a source address, is skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use types::port_set::{PROTOCOLS, PortSet};
 use types::service::Protocol;
 
 use crate::host;
-use crate::namespace::{Tool, on_own_thread};
+use crate::namespace::{CommandError, Tool, on_own_thread};
 
 /// The maximum number of ranges that a node reports. Every manager stores them for every node.
 const RANGES_MAX: usize = 256;
@@ -44,8 +45,10 @@ impl AdmittedPorts {
 
     /// Reads the rules again. Runs `iptables` and `nft`.
     pub(crate) async fn refresh(&self) {
-        if let Ok(found) = on_own_thread(|| Ok(read_machine())).await {
-            self.record(found);
+        // The last reading stays if this one fails, so that an error opens no port.
+        match on_own_thread(read_machine).await {
+            Ok(found) => self.record(found),
+            Err(error) => tracing::debug!(%error, "cannot read the rules of the firewall"),
         }
     }
 
@@ -60,14 +63,38 @@ impl AdmittedPorts {
     }
 }
 
-fn read_machine() -> Option<PortSet> {
+/// Fails if no firewall was found, but a program that could have shown one has failed.
+fn read_machine() -> Result<Option<PortSet>, CommandError> {
     let interface = host::outbound_interface().unwrap_or_default();
-    let ufw = Tool::Iptables.run(&["-w", "-S"]).ok();
-    let firewalld = Tool::Nft.run(&["list", "table", "inet", "firewalld"]).ok();
+    let ufw = listing(Tool::Iptables.run(&["-w", "-S"]));
+    let firewalld = listing(Tool::Nft.run(&["list", "table", "inet", "firewalld"]));
 
-    let ufw = ufw.and_then(|rules| Rules::of_ufw(&rules, &interface));
-    let firewalld = firewalld.and_then(|rules| Rules::of_firewalld(&rules, &interface));
-    admitted_by(&ufw.into_iter().chain(firewalld).collect::<Vec<_>>())
+    let mut firewalls = Vec::new();
+    if let Ok(rules) = &ufw {
+        firewalls.extend(Rules::of_ufw(rules, &interface));
+    }
+    if let Ok(rules) = &firewalld {
+        firewalls.extend(Rules::of_firewalld(rules, &interface));
+    }
+
+    if firewalls.is_empty() {
+        ufw?;
+        firewalld?;
+    }
+    Ok(admitted_by(&firewalls))
+}
+
+/// Returns an empty listing if the program or the table does not exist.
+fn listing(output: Result<String, CommandError>) -> Result<String, CommandError> {
+    match output {
+        Err(CommandError::NotRun { source, .. }) if source.kind() == ErrorKind::NotFound => {
+            Ok(String::new())
+        }
+        Err(CommandError::Failed { stderr, .. }) if stderr.contains("No such file") => {
+            Ok(String::new())
+        }
+        other => other,
+    }
 }
 
 /// Returns the ports that all firewalls admit, or `None` if there is no firewall.
@@ -346,6 +373,16 @@ mod tests {
         assert_eq!(on("eth0"), "22/tcp,8080/tcp,8082-8090/tcp,53/udp");
         assert_eq!(on("eth1"), "1-65535/tcp,1-65535/udp,1-65535/sctp");
         assert_eq!(admitted(Rules::of_firewalld("table inet firewalld {\n}", "eth0")), None);
+    }
+
+    #[test]
+    fn only_a_missing_table_means_that_there_are_no_rules() {
+        let failed = |stderr: &str| {
+            listing(Err(CommandError::Failed { program: "nft", stderr: stderr.to_owned() })).ok()
+        };
+
+        assert_eq!(failed("Error: No such file or directory"), Some(String::new()));
+        assert_eq!(failed("Error: Cannot allocate memory"), None);
     }
 
     #[test]
