@@ -90,7 +90,7 @@ impl Problems {
             ("volume" | "backup" | "drill", _) => Self::Data,
             ("route" | "proxy" | "floating" | "dns", _) => Self::Routes,
             ("git", _) => Self::Git,
-            ("token" | "access" | "user" | "webhook", _) => Self::Access,
+            ("token" | "join" | "access" | "user" | "webhook", _) => Self::Access,
             ("reboot", _) | (_, "node-reboot-required" | "node-automatic-reboot") => Self::Reboots,
             ("node" | "encryption", _) | (_, "no-quorum" | "manager-unreachable") => Self::Nodes,
             _ => return None,
