@@ -42,7 +42,10 @@ const TEMPORARY_TREES: &str = "/tmp /var/tmp";
 /// Directories of a node or a container for temporary files, caches and logs.
 const DISPOSABLE_TREES: &str = "/dev/shm /run /tmp /var/cache /var/log /var/run /var/tmp";
 
-/// The names that such directories have anywhere else.
+/// Directories of databases, in which a directory named `log` may be a write-ahead log.
+const DATA_TREES: &str = "/bitnami /data /var/lib /var/opt";
+
+/// The names that disposable directories have anywhere else.
 const DISPOSABLE_NAMES: [&str; 6] = [".cache", "cache", "log", "logs", "temp", "tmp"];
 
 const PROPAGATIONS: [(Propagation, &str); 5] = [
@@ -90,8 +93,9 @@ pub fn is_temporary(path: &str) -> bool {
 
 /// Whether a path is meant for temporary files, caches or logs, which no task waits for by default.
 pub fn is_disposable(path: &str) -> bool {
+    let has_name = components(path).last().is_some_and(|name| DISPOSABLE_NAMES.contains(&name));
     (is_in(DISPOSABLE_TREES, path) && !is_in(STORAGE_TREES, path))
-        || components(path).last().is_some_and(|name| DISPOSABLE_NAMES.contains(&name))
+        || (has_name && !is_in(DATA_TREES, path))
 }
 
 /// The name of the volume that stands for an absolute path. It must never change between releases,

@@ -41,6 +41,9 @@ fn no_task_waits_for_caches_logs_or_a_volume_that_it_has_not_written_to() {
         assert_eq!(world.required(service, 1), None, "{path}");
     }
 
+    let (mut world, service, _) = Pinning::with_image_volume(1, "/var/lib/queue/logs");
+    assert_eq!(world.required(service, 1), Some(nodes([1])), "it may be a write-ahead log");
+
     let volume = image_volume::name("db", 1, ROWS);
     let (mut world, service, task) = Pinning::with_image_volume(1, ROWS);
     world.edit_inventory(1, |inventory| inventory.empty = [volume.clone()].into());
