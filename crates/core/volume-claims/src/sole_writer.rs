@@ -52,8 +52,10 @@ pub(crate) fn is_shared_storage(view: &State, mount: &Mount) -> bool {
     }
 
     let name = node_path(mount).map_or_else(|| mount.source.clone(), host_path::volume_name);
+    // A node lists its host paths and its volumes in memory as both shared and local.
+    let mut inventories = view.inventories().iter();
     mount.is_network_storage()
-        || view.inventories().iter().any(|inventory| inventory.shared.contains(&name))
+        || inventories.any(|node| node.shared.contains(&name) && !node.local.contains(&name))
 }
 
 /// Whether the user lets the successor of `task` start although its node cannot report its end.

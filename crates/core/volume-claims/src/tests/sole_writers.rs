@@ -161,6 +161,8 @@ fn servers_with_one_path_are_no_rivals_on_different_nodes_or_in_different_direct
         on_node(edited(database(name, 1, "/srv/db"), |c| c.env.push(variable)), 1)
     };
     let mut world = Pinning::new();
+    let path = host_path::volume_name("/srv/db");
+    world.report(1, &[&path], &[&path]);
     world.deploy(in_directory("db", "one"));
     let count = |spec: ServiceSpec| rivals(&world.state, &spec).len();
 
