@@ -2,6 +2,7 @@
 
 use cluster_state::State;
 use types::{Availability, Capability, Claim, NodeId, Task, TaskState};
+use volume_claims::sole_writer::awaited_mount;
 use volume_claims::{RequiredNodes, VolumeConflict};
 use wire::swarm::v1 as pb;
 
@@ -69,6 +70,15 @@ fn cause_of_wait(state: &State, task: &Task) -> Option<CauseOfWait> {
     let is_stranded = task.node_id.is_some_and(|node| state.is_node_lost(node));
     if !task.is_runnable() || !(is_pending || is_stranded) {
         return None;
+    }
+
+    // The data on shared storage needs no recovery.
+    if is_stranded
+        && volume_claims::pinned_volume(state, task).is_none()
+        && let Some(mount) = awaited_mount(state, task, &task.service_spec)
+    {
+        let hint = "bring the node back, or remove it if it is off for good".to_owned();
+        return Some(CauseOfWait { volume: mount.source.clone(), hint });
     }
 
     match scheduler::pinning::binding(state, task) {
