@@ -6,10 +6,11 @@ use docker_json::read::{FromJson, Json};
 use docker_json::{object, show};
 use serde_json::Value;
 use types::network::NODE_NETWORKS;
+use wire::api;
 use wire::api::port_config::PublishMode;
-use wire::api::{self, mount};
 use wire::swarm::v1::proposed_change::Change;
 
+use crate::data;
 use crate::plan::{Item, Kind, Verdict};
 use crate::source::{Swarm, elements, text};
 
@@ -106,6 +107,7 @@ fn service(swarm: &Swarm, object: &Value, item: &mut Item) -> Converted {
     }
 
     files(container_mut(task).map_err(|e| e.to_string())?, item);
+    data::wait_for(swarm, &mut spec, item)?;
     Ok(Change::Service(spec))
 }
 
@@ -117,14 +119,6 @@ fn files(container: &mut api::ContainerSpec, item: &mut Item) {
     for config in &mut container.configs {
         config.config_id.clear();
         item.needs.push((Kind::Config, config.config_name.clone()));
-    }
-    let holds_data =
-        |m: &&api::Mount| m.r#type() != mount::Type::Tmpfs && !m.readonly && !m.source.is_empty();
-    for mount in container.mounts.iter().filter(holds_data) {
-        item.note(format!(
-            "it can write to {}, whose data is not copied, while its tasks in the swarm run on",
-            mount.source
-        ));
     }
 }
 

@@ -13,6 +13,7 @@
 //! | `nodes` | imports node labels |
 
 mod convert;
+mod data;
 mod nodes;
 mod plan;
 mod secrets;

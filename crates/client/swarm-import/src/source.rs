@@ -32,6 +32,8 @@ pub(crate) struct Swarm {
     pub(crate) configs: Vec<Value>,
     /// Oldest first.
     pub(crate) services: Vec<Value>,
+    /// The tasks that are meant to run.
+    pub(crate) tasks: Vec<Value>,
     /// Services that an import left behind when it was killed.
     pub(crate) helpers: Vec<Value>,
 }
@@ -83,6 +85,7 @@ impl Source {
         let helpers = services.extract_if(.., is_helper).collect();
 
         Ok(Swarm {
+            tasks: self.tasks("desired-state", "running").await?,
             id: text(&info["Cluster"]["ID"]).to_owned(),
             node_id: text(&info["NodeID"]).to_owned(),
             nodes: self.list("/nodes").await?,

@@ -69,6 +69,40 @@ fn a_secret_with_a_driver_is_refused() {
 }
 
 #[test]
+fn a_service_waits_for_the_machine_and_the_volumes_that_have_its_data() {
+    let import = |mode: &str, kind: &str, source: &str| {
+        let container = json!({"Mounts": [{"Type": kind, "Source": source, "Target": "/data"}]});
+        let spec = json!({"Mode": {mode: {}}, "TaskTemplate": {"ContainerSpec": container}});
+        let swarm = Swarm {
+            services: vec![json!({"ID": "s1", "Spec": spec})],
+            nodes: vec![json!({"ID": "n2", "Description": {"Hostname": "two"}})],
+            tasks: vec![json!({"ServiceID": "s1", "NodeID": "n2"})],
+            ..Swarm::default()
+        };
+
+        let Some(Change::Service(spec)) = convert::all(&swarm).remove(0).change else {
+            panic!("{source} is refused");
+        };
+        let mut task = spec.task.unwrap();
+        let mount = &docker_cli::spec::build::container_mut(&mut task).unwrap().mounts[0];
+        let is_external = (mount.volume_options.iter())
+            .any(|options| options.labels.contains_key(types::claim::EXTERNAL_LABEL));
+        (is_external, task.placement.unwrap_or_default().constraints.concat())
+    };
+
+    let on_two = || "node.hostname==two".to_owned();
+    assert_eq!(import("Replicated", "volume", "data"), (true, on_two()));
+    assert_eq!(import("Replicated", "bind", "/srv/db"), (false, on_two()));
+    for (mode, kind, source) in [
+        ("Replicated", "bind", "/var/run/docker.sock"),
+        ("Replicated", "volume", "scratch-{{.Task.ID}}"),
+        ("Global", "volume", "data"),
+    ] {
+        assert_eq!(import(mode, kind, source), (false, String::new()), "{source}");
+    }
+}
+
+#[test]
 fn keeps_allocated_ports() {
     let port = |published: u32| json!({"TargetPort": 80, "PublishedPort": published});
     let service = json!({
