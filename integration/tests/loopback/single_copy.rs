@@ -110,12 +110,11 @@ const BOTH: [(&str, usize); 2] = [("web", 3), ("db", 1)];
 fn keeps_its_placement_until_the_user_chooses(cluster: &mut Cluster) -> Result<()> {
     let (before, home) = (running(cluster, &BOTH)?, nodes(cluster, &[("db", 1)])?);
     let again = deploy(cluster, UP, UPLOADS)?;
-    assert_has(&again.err, "host path \"/srv/db\" is not pinned");
     assert_has(&again.err, "see different data in volume \"shop_uploads\"");
     assert_eq!(again.ok()?.matches("unchanged service").count(), 2);
     assert_eq!(running(cluster, &BOTH)?, before);
     let split = "has separate copies on nodes n1, n2, n3";
-    wait_alerts(cluster, |all| all.contains(split) && all.contains("/srv/db"))?;
+    wait_alerts(cluster, |all| all.contains(split))?;
 
     let chosen = format!("x-copies: one{UPLOADS}");
     let refusal = deploy(cluster, UP, &chosen)?.refused(1)?;
@@ -141,7 +140,6 @@ fn a_stack_keeps_the_placement_of_swarm_until_the_user_chooses() -> Result<()> {
     let cluster = &mut three_nodes()?;
     let file = UPLOADS.replace("image: a", "image: a, restart: always");
     let deployed = deploy(cluster, DEPLOY, &file)?;
-    assert_has(&deployed.err, "host path \"/srv/db\" is not pinned");
     assert_has(&deployed.err, "see different data");
     deployed.ok()?;
     // The dialects have different defaults, so the first `compose up` replaces the tasks.

@@ -150,12 +150,7 @@ fn paths_move_together_and_never_overwrite_what_the_destination_has() -> Result<
     sh(&cluster, 1, "test -f /srv/real/large")?;
     wait_rows(&cluster, 1, 3)?;
 
-    let bind = "type=bind,src=/srv/real,dst=/data";
-    let create = format!("service create -q --no-resolve-image --name old --mount {bind}");
-    let create = format!("{create} --constraint node.hostname==n1 --stop-signal SIGKILL");
-    ctl(&cluster, 0, &format!("{create} busybox:latest sleep 900"))?.ok()?;
-    let drained = ctl(&cluster, 0, "node drain n1")?;
-    assert_has(&drained.err, "bind mount \"/srv/real\" behind on node n1");
+    ctl(&cluster, 0, "node drain n1")?;
     let back = ctl(&cluster, 0, "volume move /srv/db.log n2")?;
     assert_has(&back.err, "/srv/.swarmd/");
     back.ok()?;

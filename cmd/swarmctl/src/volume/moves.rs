@@ -85,7 +85,6 @@ async fn move_and_wait(client: &Client, request: StartOperationRequest) -> Resul
         out::note(&format!("what node {to} had before is kept in {kept}"));
         host_paths::note_paths(client, to, &kept).await;
     }
-    host_paths::warn_of_move(client, &done.moved_volumes, from).await;
     Ok(())
 }
 

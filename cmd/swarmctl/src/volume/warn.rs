@@ -66,9 +66,6 @@ pub(crate) async fn before_drain(client: &Client, node_ids: &[String]) {
     if is_unprotected {
         out::note(TURN_ON);
     }
-
-    let binds = Box::pin(super::host_paths::warn_of_drain(client, node_ids));
-    let _only_a_warning = tokio::time::timeout(LIST_TIMEOUT, binds).await;
 }
 
 fn warn_about_drained_copy(

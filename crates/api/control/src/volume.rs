@@ -114,6 +114,10 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
     let is_storable = state.feature_level() >= types::level::WAITING_TASKS;
     let is_unnamed = |name: &String| is_storable && (!local.contains(name) || empty.contains(name));
     let unnamed = request.unnamed.into_iter().filter(is_unnamed).collect();
+    let network_mounts = (request.network_mounts.into_iter())
+        .filter(|path| is_storable && path.len() <= VOLUME_NAME_BYTES_MAX)
+        .take(INVENTORY_NAMES_MAX)
+        .collect();
 
     let stored = state.inventories().get(node);
     let inventory = Inventory {
@@ -122,6 +126,7 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         local,
         empty,
         unnamed,
+        network_mounts,
         shared: request.shared.into_iter().collect(),
         is_disk_full: request.disk_full,
         generations: generations::from_report(

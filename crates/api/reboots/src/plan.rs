@@ -298,8 +298,8 @@ fn effect_on_task(state: &State, predicted: &State, task: &Task) -> Effect {
 /// Returns a host path or a volume that an unpinned task writes to, unless the user has said that
 /// the task may leave it behind.
 fn unpinned_data(state: &State, task: &Task) -> Option<String> {
-    if let Some(path) = volume_claims::unpinned_paths(&task.service_spec).next() {
-        return Some(path.to_owned());
+    if let Some(local) = volume_claims::local_paths(state, &task.service_spec).first() {
+        return Some(local.path.to_owned());
     }
     let mut volumes = volume_claims::uses(state, task).into_iter();
     let left = volumes.find(|used| used.waits && used.slot.is_some() && !used.mount.readonly)?;

@@ -66,6 +66,7 @@ fn needs_newest_level(object: &Object) -> bool {
             let mut copies = inventory.replication.copies.values();
             copies.any(|copy| copy.sequence > 0 || copy.is_restored)
                 || !inventory.unnamed.is_empty()
+                || !inventory.network_mounts.is_empty()
         }
         _ => false,
     }

@@ -2,10 +2,11 @@
 
 use cluster_state::State;
 use types::claim::EXTERNAL_LABEL;
+use types::container::MountKind;
 use types::one_off::OneOff;
 use types::{ServiceSpec, Task};
 
-use crate::continuity::{writes, written_places};
+use crate::continuity::{Place, writes, written_places};
 use crate::image_data::ImageData;
 use crate::mounts::{VolumeUse, is_exclusive, named_volumes, uses};
 use crate::{servers, sole_writer};
@@ -36,6 +37,7 @@ pub fn blocks_successor(view: &State, task: &Task, successor: &ServiceSpec) -> b
 
     uses(view, task).iter().any(|used| {
         let is_inherited = used.is_image()
+            || (used.mount.kind == MountKind::Bind && writes(successor, &Place::of(used.mount)))
             || named_volumes(successor).any(|mount| mount.source == used.mount.source);
         is_inherited && is_fenced(view, task, used, successor)
     })
@@ -92,7 +94,8 @@ pub fn must_exist<'a>(view: &State, task: &'a Task) -> Vec<&'a str> {
     let external = named.filter(|mount| mount.volume_flag(EXTERNAL_LABEL) == Some(true));
     let with_data = uses(view, task)
         .into_iter()
-        .filter(|used| !used.is_image() && is_pinned_here(view, task, used))
+        .filter(|used| !used.is_image() && used.mount.kind == MountKind::Volume)
+        .filter(|used| is_pinned_here(view, task, used))
         .filter(|used| used.claim(view).is_some_and(|claim| claim.created))
         .map(|used| used.mount);
 

@@ -17,7 +17,7 @@ use crate::binding::holders;
 use crate::copies::FIRST_COPY;
 use crate::image_data::{ImageData, asks_for_replication};
 use crate::keeper::had_container;
-use crate::mounts::{VolumeUse, has_claims};
+use crate::mounts::{VolumeUse, follows_data};
 use crate::peers;
 use crate::unpinned::last_run;
 
@@ -42,7 +42,7 @@ impl VolumeUse<'_> {
 
 /// Whether the tasks of a spec may have claims, for their mounts or for their image's volumes.
 pub fn may_have_claims(spec: &ServiceSpec) -> bool {
-    has_claims(spec) || (!spec.mode.is_global() && are_kept(spec))
+    follows_data(spec) || (!spec.mode.is_global() && are_kept(spec))
 }
 
 /// Whether a spec asks to keep its image volumes, or has some that it keeps by default.

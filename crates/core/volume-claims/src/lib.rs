@@ -8,7 +8,7 @@
 //!   that assigns the task, so the task and its claims get their node atomically.
 //! - [`Group`]: the claims and tasks that must share a node.
 //! - [`ImageData`]: the protection of a volume that only an image declares.
-//! - [`unpinned_paths`]: data without a claim, to which a task returns while it can.
+//! - [`local_paths`]: the bind mounts that a task waits for, although its spec does not say so.
 //! - [`pinned_volume`], [`blocks_successor`], [`must_exist`]: what the orchestrator and the
 //!   dispatcher need to know about a task that has a node.
 //! - [`sole_writer`], [`servers`]: the data that two tasks never write to at the same time.
@@ -37,6 +37,7 @@ mod image_data;
 mod keeper;
 mod member_copies;
 mod mounts;
+mod paths;
 pub mod peers;
 pub mod production;
 mod replicated;
@@ -71,5 +72,6 @@ pub use mounts::{
     VolumeUse, follows_data, has_claims, has_single_copy, is_claimable, is_exclusive,
     named_volumes, needs_review, uses, uses_under,
 };
+pub use paths::{LocalPath, is_limited_per_node, is_plain_bind, local_paths, split_path};
 pub use replicated::{awaits_precopy, is_recovered, recovered_mounts};
-pub use unpinned::{earlier_writers, unpinned_mounts, unpinned_paths};
+pub use unpinned::{earlier_writers, unpinned_paths};

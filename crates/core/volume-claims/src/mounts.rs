@@ -126,11 +126,9 @@ pub fn uses_under<'a>(view: &State, task: &'a Task, mode: ServiceMode) -> Vec<Vo
         is_further_member || matches!(mode, ServiceMode::Replicated { replicas } if replicas > 1);
 
     let mut volumes: Vec<VolumeUse<'a>> = Vec::new();
-    for mount in named_volumes(&task.service_spec) {
-        let Some(new) = use_of(view, task, mount, has_replicas) else {
-            continue;
-        };
-
+    let named = named_volumes(&task.service_spec)
+        .filter_map(|mount| use_of(view, task, mount, has_replicas));
+    for new in named.chain(crate::paths::uses(view, task, has_replicas)) {
         // A volume that is mounted twice follows the stricter of its mounts.
         let strictness = |used: &VolumeUse<'_>| {
             let is_claimed = used.slot.is_some();

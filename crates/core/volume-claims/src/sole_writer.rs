@@ -55,6 +55,7 @@ pub(crate) fn is_shared_storage(view: &State, mount: &Mount) -> bool {
     // A node lists its host paths and its volumes in memory as both shared and local.
     let mut inventories = view.inventories().iter();
     mount.is_network_storage()
+        || node_path(mount).is_some_and(|path| crate::paths::is_network_path(view, path))
         || inventories.any(|node| node.shared.contains(&name) && !node.local.contains(&name))
 }
 

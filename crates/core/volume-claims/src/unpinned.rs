@@ -1,5 +1,5 @@
-//! Data on a node that has no claim: the writable host paths that are bind mounts, as those of
-//! `stack deploy` and `service create` are. Only the task records tell where it is.
+//! Writable host paths whose mounts have no placement. Until such a path has a
+//! [claim](crate::paths), only the task records tell where its data is.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use types::{NodeId, ServiceSpec, Task, TaskId, host_path};
 use crate::keeper::had_container;
 
 /// The writable mounts of host paths for which the user has chosen no placement, with their paths.
-pub fn unpinned_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&Mount, &str)> {
+pub(crate) fn unpinned_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&Mount, &str)> {
     // The tasks of a global service never change their nodes.
     let container = if spec.mode.is_global() { None } else { spec.task.container() };
 
@@ -27,7 +27,7 @@ pub fn unpinned_mounts(spec: &ServiceSpec) -> impl Iterator<Item = (&Mount, &str
         })
 }
 
-/// The host paths that the tasks of a spec write to, and leave behind when they fail over.
+/// The paths of those mounts.
 pub fn unpinned_paths(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     unpinned_mounts(spec).map(|(_, path)| path)
 }

@@ -117,9 +117,10 @@ pub fn is_upgrade_ahead(view: &State, spec: &ServiceSpec) -> Option<bool> {
     (!trails.is_empty()).then(|| writers.any(|writer| writer.image != image_of(spec)))
 }
 
-/// Whether a task writes data to this volume.
+/// Whether a task writes data to this volume. No snapshot can hold a plain bind mount.
 fn is_written(used: &VolumeUse<'_>) -> bool {
-    used.is_image() || (!used.mount.readonly && holds_data(used.mount))
+    let is_volume = used.mount.kind != types::container::MountKind::Bind;
+    used.is_image() || (is_volume && !used.mount.readonly && holds_data(used.mount))
 }
 
 /// Returns the claims that the replicas of a spec write to.

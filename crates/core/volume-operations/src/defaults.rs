@@ -95,7 +95,8 @@ fn is_declined(service: &Service, used: &VolumeUse<'_>) -> bool {
 
 fn are_wanted(view: &State, service: &Service, used: &VolumeUse<'_>) -> bool {
     if !used.is_image() {
-        return default_backups::are_wanted(&service.spec, used.mount);
+        let is_volume = used.mount.kind == types::container::MountKind::Volume;
+        return is_volume && default_backups::are_wanted(&service.spec, used.mount);
     }
 
     let data = used.claim(view).and_then(|claim| ImageData::of(view, claim));

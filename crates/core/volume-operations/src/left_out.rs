@@ -65,7 +65,7 @@ fn mount_gaps(view: &State, service: &Service) -> Vec<Gap> {
         let is_claimed = |mount: &Mount| {
             uses.iter().any(|used| used.mount.source == mount.source && used.slot.is_some())
         };
-        mounts.retain(|mount| !is_claimed(mount));
+        mounts.retain(|mount| mount.kind == MountKind::Bind || !is_claimed(mount));
     }
 
     mounts.into_iter().map(|mount| mount_gap(service, mount)).collect()
@@ -74,6 +74,8 @@ fn mount_gaps(view: &State, service: &Service) -> Vec<Gap> {
 fn mount_gap(service: &Service, mount: &Mount) -> Gap {
     let (cause, remedy) = if service.spec.mode.is_global() {
         ("the data of a global service is never pinned", USE_REPLICAS)
+    } else if mount.kind == MountKind::Bind {
+        ("it is a plain bind mount", PIN_PATH)
     } else if node_path(mount).is_some() {
         ("its host path is not pinned", PIN_PATH)
     } else {

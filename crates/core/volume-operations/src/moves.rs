@@ -174,6 +174,11 @@ fn check_source(view: &State, moved: &Move) -> Result<()> {
     }
     for claim in stored_claims(view, moved) {
         check_current(view, claim)?;
+        if volume_claims::is_plain_bind(view, claim) {
+            let cause = format!("{:?} is a plain bind mount, which no node copies", claim.volume);
+            let hint = "deploy it with x-copies: one, or copy the files and pin it to the new node";
+            return Err(Refusal::new(cause, hint));
+        }
         if volume_claims::is_unnamed(view, claim) {
             let cause = format!("the data of {:?} is still in an anonymous volume", claim.volume);
             return Err(Refusal::new(cause, "replace its task first, which keeps the data"));

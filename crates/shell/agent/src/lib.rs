@@ -29,6 +29,7 @@ mod kept_logs;
 mod last_writes;
 mod limits;
 mod logs;
+mod network_mounts;
 mod networks;
 mod peers;
 mod previous;

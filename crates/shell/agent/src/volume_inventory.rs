@@ -106,6 +106,7 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
             in_use: in_use.clone(),
             empty: empty_image_volumes(&list).await,
             unnamed: unnamed.clone(),
+            network_mounts: crate::network_mounts::list(),
             ..build_inventory(list)
         };
 

@@ -49,6 +49,7 @@ impl World {
             shared: BTreeSet::new(),
             empty: BTreeSet::new(),
             unnamed: BTreeSet::new(),
+            network_mounts: BTreeSet::new(),
             is_disk_full: false,
             generations: ReportedGenerations { epoch: self.state.epoch(), ..Default::default() },
             replication: NodeReport::default(),

@@ -92,6 +92,7 @@ fn a_service_a_volume_or_a_deployer_keeps_the_stack_as_it_is() {
                 shared: BTreeSet::new(),
                 empty: BTreeSet::new(),
                 unnamed: BTreeSet::new(),
+                network_mounts: BTreeSet::new(),
                 is_disk_full: false,
                 generations: Default::default(),
                 replication: Default::default(),

@@ -166,6 +166,7 @@ mod tests {
             shared: ["nfs".to_owned()].into(),
             empty: std::collections::BTreeSet::new(),
             unnamed: std::collections::BTreeSet::new(),
+            network_mounts: std::collections::BTreeSet::new(),
             is_disk_full: false,
             replication: <_>::default(),
             generations: <_>::default(),

@@ -27,6 +27,7 @@ pub(crate) fn check(
     crate::member_sets::check::check(state, old, spec, mode).map_err(super::backup::refused)?;
     super::databases::check(state, old.map(|old| &*old.spec), spec)?;
     if volume_claims::named_volumes(spec).next().is_none()
+        && !volume_claims::follows_data(spec)
         && !volume_claims::may_have_image_volumes(state, spec)
     {
         return Ok(());
@@ -192,8 +193,7 @@ fn required_node(claim: &Claim) -> RequiredNodes {
 
 /// Returns warnings for volume settings that are valid but probably unintended.
 pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec) -> Vec<String> {
-    let mut warnings = copies::path_warnings(state, spec);
-    warnings.extend(order_warning(spec));
+    let mut warnings = Vec::from_iter(order_warning(spec));
     if !volume_claims::has_claims(spec) {
         return warnings;
     }
@@ -241,7 +241,7 @@ fn volume_warning(state: &State, spec: &ServiceSpec, volume: &VolumeUse<'_>) -> 
     }
 
     // Each node gets its own copy, and the user has not said that this is intended.
-    let has_unconfirmed_copies = !volume.is_sole && !mount.has_chosen_placement();
+    let has_unconfirmed_copies = !volume.is_sole && !volume.waits && !mount.has_chosen_placement();
     if has_unconfirmed_copies && (!mount.readonly || !volume.is_external) {
         return Some(format!(
             "replicas on different nodes see different data in volume {name:?}; {}",

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 
 use cluster_state::{Draft, State};
 use types::claim::{COPIES_LABEL, Copies, PIN_LABEL};
-use types::container::{Mount, MountKind};
+use types::container::Mount;
 use types::service::PublishMode;
-use types::{Entropy, NodeId, ServiceMode, ServiceSpec, host_path};
+use types::{Entropy, NodeId, ServiceMode, ServiceSpec};
 use volume_claims::{FIRST_COPY, VolumeUse, separate_copies};
 use wire::swarm::v1 as pb;
 
@@ -111,7 +111,12 @@ pub(super) fn split(state: &State, volume: &str, users: &Users) -> Option<pb::Vo
     let tasks = users.tasks.iter().filter(|user| user.slot.is_some());
     let is_written = tasks.clone().any(|user| !user.mount.readonly);
     let has_members = tasks.clone().any(|user| types::members::is_member(&user.task.service_spec));
-    if !is_written || has_members || tasks.clone().all(|user| user.mount.has_chosen_placement()) {
+    let is_meant = tasks.clone().all(|user| {
+        let is_path = volume_claims::continuity::node_path(user.mount).is_some();
+        user.mount.has_chosen_placement()
+            || (is_path && volume_claims::is_limited_per_node(&user.task.service_spec))
+    });
+    if !is_written || has_members || is_meant {
         return None;
     }
 
@@ -123,73 +128,21 @@ pub(super) fn split(state: &State, volume: &str, users: &Users) -> Option<pb::Vo
     })
 }
 
-/// Whether a spec's constraints allow more than one node.
-fn allows_several_nodes(state: &State, spec: &ServiceSpec) -> bool {
-    let nodes = state.nodes().iter().filter(|node| !node.is_witness());
-    let mut allowed = nodes.filter(|node| constraint::constraints_hold(node, &spec.task));
-    allowed.nth(1).is_some()
-}
-
-fn describe_unpinned(path: &str) -> String {
-    format!(
-        "host path {path:?} is not pinned, so a task can start on another node without its data"
-    )
-}
-
-const UNPINNED_HINT: &str = "set x-copies on the mount to one, per-node or shared, or constrain \
-                             the service to one node";
-
-/// Warns of writable host paths that a task leaves behind when it fails over.
-pub(super) fn path_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
-    let paths: BTreeSet<_> = volume_claims::unpinned_paths(spec).collect();
-    let is_constrained =
-        spec.task.placement.iter().any(|placement| !placement.constraints.is_empty());
-    if paths.is_empty() || (is_constrained && !allows_several_nodes(state, spec)) {
-        return Vec::new();
-    }
-
-    paths.into_iter().map(|path| format!("{}; {UNPINNED_HINT}", describe_unpinned(path))).collect()
-}
-
-/// Returns a problem for each service that can leave the data of a host path behind, or has already
-/// done so, with the name of the service.
+/// Returns a problem for each service that writes to separate copies of a host path, and therefore
+/// waits for none of them, with the name of the service.
 pub fn path_problems(state: &State) -> Vec<(&str, pb::VolumeProblem)> {
-    let mut by_service = Vec::new();
+    let mut problems = Vec::new();
     for spec in state.services().iter().map(|service| &service.spec) {
-        let mut mounts = volume_claims::unpinned_mounts(spec).peekable();
-        if mounts.peek().is_none() || !allows_several_nodes(state, spec) {
-            continue;
-        }
-        let mut problems: Vec<_> =
-            mounts.map(|(mount, path)| path_problem(state, mount, path)).collect();
-
-        // A service has one alert of each kind.
-        problems.sort_by(|a, b| a.kind.cmp(&b.kind));
-        problems.dedup_by(|a, b| a.kind == b.kind);
-
-        let name = spec.annotations.name.as_str();
-        by_service.extend(problems.into_iter().map(|problem| (name, problem)));
-    }
-    by_service
-}
-
-fn path_problem(state: &State, mount: &Mount, path: &str) -> pb::VolumeProblem {
-    if mount.kind == MountKind::Bind {
-        let volume = host_path::volume_name(path);
-        if let Some(nodes) = separate_copies(state, &volume) {
-            return pb::VolumeProblem {
+        if let Some((local, nodes)) = volume_claims::split_path(state, spec) {
+            let problem = pb::VolumeProblem {
                 kind: "split".to_owned(),
-                message: describe_split(state, &format!("host path {path:?}"), &nodes),
-                hint: choose_hint(&volume),
+                message: describe_split(state, &format!("host path {:?}", local.path), &nodes),
+                hint: choose_hint(&local.volume),
             };
+            problems.push((spec.annotations.name.as_str(), problem));
         }
     }
-
-    pb::VolumeProblem {
-        kind: "unpinned".to_owned(),
-        message: describe_unpinned(path),
-        hint: UNPINNED_HINT.to_owned(),
-    }
+    problems
 }
 
 /// Pins the claims of all replicas to one node. The other copies stay on their nodes, unclaimed.

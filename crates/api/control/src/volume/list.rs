@@ -45,6 +45,7 @@ impl<'a> Users<'a> {
         let mut by_volume: BTreeMap<String, Self> = BTreeMap::new();
         for service in state.services().iter() {
             let has_volumes = volume_claims::named_volumes(&service.spec).next().is_some()
+                || volume_claims::follows_data(&service.spec)
                 || volume_claims::may_have_image_volumes(state, &service.spec);
             if !has_volumes {
                 continue;

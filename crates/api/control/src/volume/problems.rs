@@ -182,6 +182,7 @@ pub(super) fn is_missing(state: &State, claim: &Claim) -> bool {
         && can_report_volume(state, claim)
         && inventory.is_some_and(|i| is_newer(i.meta.version) && !i.contains(&claim.volume))
         && !is_bound_by_running_task(state, claim)
+        && !volume_claims::is_plain_bind(state, claim)
 }
 
 /// Returns whether the node of a claim would report its volume. A node without the capability
@@ -329,6 +330,7 @@ mod tests {
                 shared: <_>::default(),
                 empty: std::collections::BTreeSet::new(),
                 unnamed: std::collections::BTreeSet::new(),
+                network_mounts: std::collections::BTreeSet::new(),
                 is_disk_full: false,
                 replication: <_>::default(),
                 generations: <_>::default(),

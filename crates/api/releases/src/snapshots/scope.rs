@@ -259,7 +259,9 @@ pub(super) fn with_dependencies<'a>(release: &'a Release, first: &'a Member) -> 
 /// Returns the names of the claimed volumes that a service writes to.
 pub(super) fn written_volumes(state: &State, spec: &ServiceSpec) -> BTreeSet<String> {
     let mut names = left_data::written_volumes(state, Some(spec));
-    names.retain(|name| state.claims_of(name).next().is_some());
+    names.retain(|name| {
+        state.claims_of(name).any(|claim| !volume_claims::is_plain_bind(state, claim))
+    });
     names
 }
 

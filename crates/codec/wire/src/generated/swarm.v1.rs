@@ -1652,6 +1652,8 @@ pub struct InventoryRecord {
     pub empty: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "1820")]
     pub unnamed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "1821")]
+    pub network_mounts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "50")]
     pub disk_full: bool,
     #[prost(message, repeated, tag = "230")]
@@ -9268,7 +9270,7 @@ pub mod volume_location {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeProblem {
-    /// For programs: waiting, missing, left-behind, diverged, superseded, unconfirmed, split, unpinned,
+    /// For programs: waiting, missing, left-behind, diverged, superseded, unconfirmed, split,
     /// replication, went-backwards, unproven.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
@@ -9457,6 +9459,9 @@ pub struct ReportVolumesRequest {
     /// The future names of the anonymous volumes in which the last containers of slots have data.
     #[prost(string, repeated, tag = "1820")]
     pub unnamed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The directories at which the node has mounted a network file system.
+    #[prost(string, repeated, tag = "1821")]
+    pub network_mounts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The disk that holds the engine's images and volumes is almost full.
     #[prost(bool, tag = "50")]
     pub disk_full: bool,

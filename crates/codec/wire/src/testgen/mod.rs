@@ -354,6 +354,7 @@ impl Gen {
             shared: self.texts().into_iter().collect(),
             empty: self.texts().into_iter().collect(),
             unnamed: self.texts().into_iter().collect(),
+            network_mounts: self.texts().into_iter().collect(),
             is_disk_full: self.pick(&[false, true]),
             generations: self.generations(),
             replication: self.replication_report(),

@@ -173,6 +173,8 @@ pub struct Inventory {
     /// The volumes that only an image declares, and whose data is still in an anonymous volume of
     /// the slot's last container. It gets this name when the node creates the next one.
     pub unnamed: BTreeSet<String>,
+    /// The directories at which the node has mounted a network file system.
+    pub network_mounts: BTreeSet<String>,
     /// Whether the disk that holds the node's images and volumes is almost full.
     pub is_disk_full: bool,
     /// The generations of the node's copies.

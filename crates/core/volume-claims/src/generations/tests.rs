@@ -98,6 +98,7 @@ impl Copies {
                 shared: <_>::default(),
                 empty: std::collections::BTreeSet::new(),
                 unnamed: std::collections::BTreeSet::new(),
+                network_mounts: std::collections::BTreeSet::new(),
                 is_disk_full: false,
                 replication: <_>::default(),
                 generations: ReportedGenerations {

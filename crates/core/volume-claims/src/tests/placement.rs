@@ -120,23 +120,81 @@ fn the_first_node_is_only_a_preference_and_ends_with_the_first_claim() {
 }
 
 #[test]
-fn a_task_returns_to_its_unpinned_path_but_does_not_wait_for_it() {
+fn the_replicas_of_a_service_wait_for_one_copy_of_a_host_path() {
     let mut world = Pinning::new();
-    let db = world.service("db", 2, &["/srv/db"]);
-    world.run(db, 1, 1);
-    world.run(db, 1, 3);
-    world.run(db, 2, 2);
-    world.place(db, 1, 2, TaskState::Rejected);
-    let binding = world.binding(db, 1).unwrap();
-    assert_eq!((binding.required, binding.preferred), (None, vec![node(3)]));
+    let db = world.service("db", 2, &["/srv/db", "/var/log/db"]);
+    let task = world.run(db, 1, 2);
+
+    assert_eq!(world.required(db, 2), Some(nodes([2])));
+    assert_eq!(pinned_volume(&world.state, &task), Some(host_path::volume_name("/srv/db")));
+    assert_eq!(world.state.claims().iter().count(), 1);
     for text in ["/srv/db,ro", "/var/run/docker.sock", "/srv/db,copies=shared"] {
         assert!(!follows_data(&spec("s", 1, &[text])), "{text}");
     }
 }
 
 #[test]
-fn a_path_that_becomes_pinned_is_claimed_where_it_was_written() {
+fn replicas_that_are_limited_per_node_each_wait_for_their_own_host_path() {
+    let mut limited = spec("db", 2, &["/srv/db"]);
+    limited.task.placement.get_or_insert_default().max_replicas = 1;
     let mut world = Pinning::new();
+    let db = world.deploy(limited);
+    world.run(db, 1, 2);
+    assert_eq!(world.required(db, 2), None);
+
+    world.run(db, 2, 3);
+    assert_eq!([1, 2].map(|slot| world.required(db, slot)), [Some(nodes([2])), Some(nodes([3]))]);
+}
+
+#[test]
+fn services_that_are_confined_to_different_nodes_have_the_same_path_on_each() {
+    let mut world = Pinning::new();
+    let free = world.service("free", 1, &["/mnt/data"]);
+    world.run(free, 1, 1);
+
+    for (name, required) in [("other", None), ("free", Some(nodes([1])))] {
+        let mut confined = spec(name, 1, &["/mnt/data"]);
+        let constraint = format!("node.id=={}", node(2));
+        confined.task.placement.get_or_insert_default().constraints = vec![constraint];
+        let service = world.deploy(confined);
+        assert_eq!(world.required(service, 1), required, "{name}");
+    }
+}
+
+#[test]
+fn a_host_path_is_pinned_unless_its_writer_has_it_on_network_storage() {
+    for (writer, required) in [(1, None), (2, Some(nodes([2])))] {
+        let mut world = Pinning::new();
+        world.edit_inventory(1, |inventory| inventory.network_mounts = ["/mnt/nas".into()].into());
+        let web = world.service("web", 2, &["/mnt/nas/uploads"]);
+        world.run(web, 1, writer);
+        assert_eq!(world.required(web, 2), required, "{writer}");
+    }
+}
+
+#[test]
+fn the_rise_of_the_level_pins_a_host_path_only_if_it_has_one_copy() {
+    for (second_node, is_split) in [(2, false), (3, true)] {
+        let mut world = Pinning { world: World::at_level(types::level::PREVIOUS, 3) };
+        let web = world.service("web", 2, &["/srv/files"]);
+        world.run(web, 1, 2);
+        world.run(web, 2, second_node);
+        assert!(world.state.claims().is_empty());
+
+        world.apply(cluster_state::Step::unguarded(Action::Raise { level: types::level::NEWEST }));
+        world.keep();
+        let binding = world.binding(web, 2).unwrap();
+        assert_eq!(binding.required.is_none(), is_split);
+        assert_eq!(binding.preferred[0], node(second_node));
+
+        let spec = spec("web", 2, &["/srv/files"]);
+        assert_eq!(split_path(&world.state, &spec).is_some(), is_split);
+    }
+}
+
+#[test]
+fn a_path_that_becomes_pinned_is_claimed_where_it_was_written() {
+    let mut world = Pinning { world: World::at_level(types::level::PREVIOUS, 3) };
     let db = world.service("db", 1, &["/srv/db"]);
     world.run(db, 1, 2);
     world.service("db", 1, &["/srv/db,copies=one"]);

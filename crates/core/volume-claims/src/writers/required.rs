@@ -43,6 +43,7 @@ pub fn has_fresh_backup(view: &State, volume: &str, slot: u64) -> bool {
 pub fn has_data(view: &State, claim: &Claim) -> bool {
     let inventory = view.inventories().get(claim.node);
     inventory.is_some_and(|inventory| claim.created || inventory.contains(&claim.volume))
+        && !crate::is_plain_bind(view, claim)
 }
 
 /// Returns whether a spec has the image with which its service has last come up on all its data.

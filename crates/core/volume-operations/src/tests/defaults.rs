@@ -194,7 +194,7 @@ fn data_that_cannot_be_backed_up_is_a_problem_until_it_is_excluded() {
 
     for (spec, cause) in [
         (global(with(mounts::volume("files", &[]))), "a global service"),
-        (with(mounts::bind("/srv/files")), "host path is not pinned"),
+        (with(mounts::bind("/srv/files")), "a plain bind mount"),
         (with(unpinned), "volume is not pinned"),
         (with(mounts::volume("files-{{.Node.ID}}", &[])), "volume is not pinned"),
     ] {

@@ -174,6 +174,7 @@ impl World {
             shared: BTreeSet::new(),
             empty: empty.cloned().collect(),
             unnamed: BTreeSet::new(),
+            network_mounts: BTreeSet::new(),
             is_disk_full: false,
             generations: ReportedGenerations {
                 epoch: state.epoch(),

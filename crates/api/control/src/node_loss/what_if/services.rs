@@ -136,11 +136,11 @@ impl Comparison<'_> {
             used.slot.is_some() && !used.mount.readonly && !is_replicated && !is_disposable
         });
 
-        let path = || volume_claims::unpinned_paths(&task.service_spec).next();
+        let path = || volume_claims::local_paths(self.before, &task.service_spec).pop();
         match written {
             Some(used) if used.is_image() => Some("a volume of its image".to_owned()),
             Some(used) => Some(format!("volume {}", used.volume)),
-            None => path().map(|path| format!("path {path}")),
+            None => path().map(|local| format!("path {}", local.path)),
         }
     }
 

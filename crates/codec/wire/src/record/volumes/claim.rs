@@ -114,6 +114,7 @@ pub(crate) fn inventory(inventory: &Inventory) -> v1::InventoryRecord {
         shared: inventory.shared.iter().cloned().collect(),
         empty: inventory.empty.iter().cloned().collect(),
         unnamed: inventory.unnamed.iter().cloned().collect(),
+        network_mounts: inventory.network_mounts.iter().cloned().collect(),
         disk_full: inventory.is_disk_full,
         copies: records(&inventory.generations.records),
         epoch: inventory.generations.epoch,
@@ -137,6 +138,7 @@ pub(crate) fn read_inventory(record: v1::InventoryRecord) -> Result<Inventory> {
         shared: record.shared.into_iter().collect(),
         empty: record.empty.into_iter().collect(),
         unnamed: record.unnamed.into_iter().collect(),
+        network_mounts: record.network_mounts.into_iter().collect(),
         is_disk_full: record.disk_full,
         generations: ReportedGenerations {
             epoch: record.epoch,
