@@ -25,7 +25,11 @@ fn the_name_of_a_removed_service_gives_no_access_to_its_image_volumes() {
     let theirs = leave_volume(&mut world, &ADMIN, "shop_admin_db");
     forbidden(shop.require_volume(&world.state, &theirs), "does not belong");
     forbidden(world.create(&shop, keeper("shop_admin_db")), "would mount");
-    world.create(&shop, plain("shop_admin_db")).unwrap();
+    forbidden(world.create(&shop, plain("shop_admin_db")), "would mount");
+
+    let mut declining = plain("shop_admin_db");
+    label(&mut declining, types::image_volume::LABEL, "false");
+    world.create(&shop, declining).unwrap();
     forbidden(shop.require_volume(&world.state, &theirs), "does not belong");
     let keep = |spec: &mut ServiceSpec| label(spec, types::image_volume::LABEL, "true");
     forbidden(world.update(&shop, "shop_admin_db", keep), "would mount");
