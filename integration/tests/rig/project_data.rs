@@ -161,13 +161,13 @@ fn a_service_of_an_earlier_release_keeps_its_image_volume_when_it_is_replaced() 
 }
 
 #[test]
-#[ignore = "soak: updates a service three times"]
+#[ignore = "soak: updates a service twice"]
 fn a_service_gets_the_files_of_its_next_image_until_it_has_written() -> Result<()> {
     let Some(cluster) = cluster(1, 0)? else {
         return Ok(());
     };
     let shop = Shop::new(cluster, "")?;
-    for version in ["1", "2"] {
+    for version in ["1", "2", "3"] {
         let script = format!("mkdir /app; echo {version} > /app/code");
         let name = format!("--name=build{version}");
         let docker = |line: &[&str]| shop.cluster.rig()?.docker(1, line)?.ok();
@@ -185,7 +185,7 @@ fn a_service_gets_the_files_of_its_next_image_until_it_has_written() -> Result<(
     shop.sees("app", "cat /app/*", "2\n")?;
 
     shop.sees("app", "echo row > /app/rows", "")?;
-    update("app:1")?;
+    update("app:3")?;
     shop.sees("app", "cat /app/*", "2\nrow\n")
 }
 

@@ -68,6 +68,18 @@ pub fn has_image_volumes(view: &State, spec: &ServiceSpec) -> bool {
     view.claims_with_prefix(&prefix).any(|claim| is_mounted(spec, &claim.volume))
 }
 
+/// Whether a task of this spec may have written lasting files to one of its image volumes.
+pub(crate) fn has_written_image_volumes(view: &State, spec: &ServiceSpec) -> bool {
+    if spec.mode.is_global() {
+        return has_image_volumes(view, spec);
+    }
+
+    let prefix = image_volume::service_prefix(&spec.annotations.name);
+    let is_written =
+        |claim: &Claim| is_mounted(spec, &claim.volume) && has_lasting_files(view, claim);
+    are_kept(spec) && view.claims_with_prefix(&prefix).any(|claim| is_written(claim))
+}
+
 /// Returns the image volumes of a spec in which a node has found files, once for each such node.
 pub fn filled_image_volumes<'a>(view: &'a State, spec: &ServiceSpec) -> Vec<&'a String> {
     if !are_kept(spec) {

@@ -13,6 +13,7 @@ use types::{Service, ServiceSpec, Task, TaskId, TaskReason, TaskState, first_sta
 
 use crate::continuity::written_mounts;
 pub use crate::continuity::{Place, writes, written_places};
+use crate::image::has_written_image_volumes;
 use crate::writers::Trail;
 use crate::{applications, has_image_volumes};
 
@@ -91,7 +92,7 @@ pub fn changes_image_on_data(view: &State, old: &ServiceSpec, new: &ServiceSpec)
     }
 
     let is_same_service = old.annotations.name == new.annotations.name;
-    (is_same_service && has_image_volumes(view, new))
+    (is_same_service && has_written_image_volumes(view, new))
         || own_places(view, new).iter().any(|place| writes(old, place))
 }
 

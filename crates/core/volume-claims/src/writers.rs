@@ -143,6 +143,11 @@ fn written_claims<'a>(
         task.slot = slot;
         let mut volumes = uses_under(view, &task, spec.mode);
         volumes.retain(|used| is_written(used) && is_wanted(used));
+        // Many images declare volumes that they never use.
+        volumes.retain(|used| {
+            !used.is_image()
+                || used.claim(view).is_some_and(|claim| crate::has_lasting_files(view, claim))
+        });
 
         for claim in volumes.iter().filter_map(|used| used.claim(view)) {
             if claims.iter().all(|known| known.id != claim.id) {

@@ -89,3 +89,16 @@ fn a_task_waits_for_the_anonymous_volume_of_its_last_container_only() {
     assert_eq!(world.required(service, 1), Some(nodes([2])));
     assert!(!world.claim(&volume).created, "no backup can read the volume yet");
 }
+
+#[test]
+fn another_image_is_an_upgrade_of_data_only_once_a_task_has_written() {
+    let old = spec("db", 1, &[]);
+    let mut new = old.clone();
+    new.task.container_mut().unwrap().image = "db:2".to_owned();
+    let (mut world, ..) = Pinning::with_image_volume(1, ROWS);
+    assert!(upgrades::changes_image_on_data(&world.state, &old, &new));
+
+    let volume = image_volume::name("db", 1, ROWS);
+    world.edit_inventory(1, |inventory| inventory.empty = [volume].into());
+    assert!(!upgrades::changes_image_on_data(&world.state, &old, &new));
+}

@@ -8,7 +8,7 @@ use super::*;
 use crate::{delays_first_start, failover_obstacle};
 
 const INSIDE: &str = "/data/pg";
-const OUTSIDE: &str = "/cache";
+const OUTSIDE: &str = "/files";
 
 fn name(path: &str) -> String {
     image_volume::name("db", 1, path)

@@ -12,7 +12,9 @@ use bollard::models::{
     ContainerSummary, ContainerSummaryStateEnum as State, Mount as EngineMount, VolumeCreateRequest,
 };
 use bollard::query_parameters::ListContainersOptionsBuilder;
-use executor::{ExecError, LABEL_SERVICE_NAME, LABEL_TASK_NAME, TaskRun, image_files};
+use executor::{
+    ExecError, LABEL_SERVICE_NAME, LABEL_TASK_NAME, TaskRun, VolumeStorage, Volumes, image_files,
+};
 use tokio::task::spawn_blocking;
 use types::{host_path, image_volume};
 
@@ -24,7 +26,8 @@ use crate::engine::Engine;
 struct Unnamed {
     /// The name of the image volume at its path.
     future_name: String,
-    directory: PathBuf,
+    /// The name that the engine has generated.
+    name: String,
     /// The Unix time at which the container was created.
     created: i64,
 }
@@ -32,7 +35,7 @@ struct Unnamed {
 /// Returns the sorted future names of the anonymous volumes with data.
 pub(crate) async fn future_names(engine: &Engine) -> Result<Vec<String>, ExecError> {
     let found = find(engine, LABEL_SERVICE_NAME.to_owned()).await?;
-    let mut names: Vec<_> = found.into_iter().map(|volume| volume.future_name).collect();
+    let mut names: Vec<_> = found.into_iter().map(|(volume, _)| volume.future_name).collect();
     names.sort_unstable();
     Ok(names)
 }
@@ -48,8 +51,8 @@ pub(crate) async fn carry_over(
     named: &[EngineMount],
 ) -> Result<(), ExecError> {
     let service = &run.task.service_annotations().name;
-    for volume in find(engine, format!("{LABEL_SERVICE_NAME}={service}")).await? {
-        let Unnamed { future_name: name, directory, .. } = volume;
+    for (volume, directory) in find(engine, format!("{LABEL_SERVICE_NAME}={service}")).await? {
+        let name = volume.future_name;
         let Some(mount) = named.iter().find(|mount| mount.source.as_ref() == Some(&name)) else {
             continue;
         };
@@ -77,8 +80,9 @@ pub(crate) async fn carry_over(
     Ok(())
 }
 
-/// Returns the anonymous volumes with data in the containers that match a filter of labels.
-async fn find(engine: &Engine, label: String) -> Result<Vec<Unnamed>, ExecError> {
+/// Returns the anonymous volumes with data in the containers that match a filter of labels, with
+/// their directories.
+async fn find(engine: &Engine, label: String) -> Result<Vec<(Unnamed, PathBuf)>, ExecError> {
     if !engine.address.is_local() {
         return Ok(Vec::new());
     }
@@ -89,15 +93,21 @@ async fn find(engine: &Engine, label: String) -> Result<Vec<Unnamed>, ExecError>
     let containers =
         listed.map_err(|error| engine.query_error("cannot list the containers", &error))?;
 
-    let mut volumes = of_last_containers(&containers);
+    // The list of containers does not tell where an anonymous volume is.
+    let mut volumes = Vec::new();
+    for volume in of_last_containers(&containers) {
+        let storage = Volumes::inspect(engine, &volume.name).await?.map(|found| found.storage);
+        if let Some(VolumeStorage::Local(directory)) = storage {
+            volumes.push((volume, directory));
+        }
+    }
     if volumes.is_empty() {
         return Ok(volumes);
     }
     let search = spawn_blocking(move || {
         // The directory of an engine in a virtual machine is out of reach.
-        volumes.retain(|volume| {
-            volume.directory.is_dir()
-                && image_files::may_be_written_since(&volume.directory, volume.created)
+        volumes.retain(|(volume, directory)| {
+            directory.is_dir() && image_files::may_be_written_since(directory, volume.created)
         });
         volumes
     });
@@ -131,13 +141,13 @@ fn of_last_containers(containers: &[ContainerSummary]) -> Vec<Unnamed> {
         }
 
         for mount in container.mounts.iter().flatten() {
-            if let Some((source, target)) = mount.source.as_ref().zip(mount.destination.as_ref())
-                && mount.name.as_deref().is_some_and(is_anonymous)
+            if let Some((name, target)) = mount.name.as_ref().zip(mount.destination.as_ref())
+                && is_anonymous(name)
                 && !host_path::is_disposable(target)
             {
                 volumes.push(Unnamed {
                     future_name: image_volume::name(service, slot, target),
-                    directory: PathBuf::from(source),
+                    name: name.clone(),
                     created: container.created.unwrap_or_default(),
                 });
             }
@@ -156,7 +166,6 @@ mod tests {
         let labels = [(LABEL_SERVICE_NAME, "db"), (LABEL_TASK_NAME, task)];
         let mount = MountPoint {
             name: Some(volume.to_owned()),
-            source: Some(format!("/volumes/{task}")),
             destination: Some(target.to_owned()),
             ..MountPoint::default()
         };
@@ -170,10 +179,10 @@ mod tests {
 
     #[test]
     fn only_the_last_container_of_a_slot_that_has_run_passes_its_data_on() {
-        let anonymous = "0f".repeat(32);
+        let [last, anonymous] = ["1a", "0f"].map(|digits| digits.repeat(32));
         let containers = [
             container("db.1.prepared", State::CREATED, &anonymous, "/data"),
-            container("db.1.last", State::EXITED, &anonymous, "/data"),
+            container("db.1.last", State::EXITED, &last, "/data"),
             container("db.1.first", State::EXITED, &anonymous, "/data"),
             container("db.2.last", State::RUNNING, "named", "/data"),
             container("db.2.first", State::EXITED, &anonymous, "/data"),
@@ -181,11 +190,8 @@ mod tests {
             container("db.node.global", State::RUNNING, &anonymous, "/data"),
         ];
 
-        let expected = Unnamed {
-            future_name: image_volume::name("db", 1, "/data"),
-            directory: PathBuf::from("/volumes/db.1.last"),
-            created: 0,
-        };
+        let expected =
+            Unnamed { future_name: image_volume::name("db", 1, "/data"), name: last, created: 0 };
         assert_eq!(of_last_containers(&containers), [expected]);
     }
 }
