@@ -22,6 +22,9 @@ pub const PROBE_KEY: &str = "swarm-wireguard-probe";
 /// The datagram that shows a joining machine that its WireGuard port is open.
 pub const PROBE: &[u8] = b"swarmd port probe";
 
+/// The beginning of the engine version that a simulated node reports.
+pub const SIMULATED_VERSION_PREFIX: &str = "sim-";
+
 /// The maximum number of interfaces, and of addresses, that are stored per node.
 pub const LINKS_MAX: usize = 32;
 
@@ -144,6 +147,13 @@ impl Node {
     /// Returns whether the node reports that it can run tasks on overlay networks.
     pub fn carries_networks(&self) -> bool {
         self.has(Capability::OverlayNetworks)
+    }
+
+    /// Returns whether the node sends packets on overlay networks, which a simulated one does not.
+    pub fn sends_traffic(&self) -> bool {
+        let version = self.description.as_ref().map(|description| &description.engine.version);
+        self.carries_networks()
+            && !version.is_some_and(|version| version.starts_with(SIMULATED_VERSION_PREFIX))
     }
 
     /// Returns whether the node reports that the routing mesh cannot reach its tasks.

@@ -123,7 +123,8 @@ impl Executor for SimExecutor {
             platform: config.platform.clone(),
             resources: config.resources.clone(),
             engine: EngineDescription {
-                version: concat!("sim-", env!("CARGO_PKG_VERSION")).to_owned(),
+                version: [types::data_path::SIMULATED_VERSION_PREFIX, env!("CARGO_PKG_VERSION")]
+                    .concat(),
                 labels: config.labels.clone(),
                 plugins: Capabilities::from_iter([
                     Capability::OverlayNetworks,

@@ -22,7 +22,7 @@ const OR_DO_WITHOUT: &str =
 
 /// Returns the nodes with overlay networks, including those that are down.
 fn carriers(state: &State) -> impl Iterator<Item = &Node> {
-    state.nodes().iter().map(|node| &**node).filter(|node| node.carries_networks())
+    state.nodes().iter().map(|node| &**node).filter(|node| node.sends_traffic())
 }
 
 /// Whether a new cluster has not begun to encrypt, because its nodes could not.
@@ -118,6 +118,6 @@ pub fn check_join(draft: &mut Draft, can_encrypt: bool) -> Result<()> {
 
 /// Returns the WireGuard port on which `manager` has to reach a joining machine, if there is one.
 pub fn port_to_probe(state: &State, manager: NodeId) -> Option<u16> {
-    let is_peer = state.nodes().get(manager)?.carries_networks();
+    let is_peer = state.nodes().get(manager)?.sends_traffic();
     (is_peer && is_required(state)).then(|| wireguard_port(overlay::data_path_port(state)))
 }

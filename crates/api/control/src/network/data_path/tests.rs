@@ -376,6 +376,19 @@ fn a_manager_without_networks_admits_one_machine_without_wireguard() {
 }
 
 #[test]
+fn simulated_nodes_need_no_wireguard() {
+    let mut world = World::new_cluster(&[false, false]);
+    for n in [1, 2] {
+        world.edit_node(n, |node| {
+            Arc::make_mut(node.description.as_mut().unwrap()).engine.version = "sim-1".to_owned();
+        });
+    }
+
+    assert!(!by_default::is_overdue(&world.state));
+    assert_eq!(world.mode_after_report(), TrafficEncryption::Off);
+}
+
+#[test]
 fn an_upgraded_cluster_encrypts_only_if_every_kernel_has_wireguard() {
     let mut world = World::new(&[true, true]);
     world.install(1, Capability::KernelWireGuard);
