@@ -78,6 +78,7 @@ pub(super) async fn run(
         previewed: 0,
         snapshots: args.snapshot.iter().map(|id| id.trim().to_ascii_lowercase()).collect(),
         accepts_harms: args.accept,
+        accepted_harms: Vec::new(),
     };
     let mut shown = Vec::new();
     if may_ask {
@@ -145,7 +146,7 @@ async fn ask(
 
     request.number = release.rollback_to;
     request.previewed = release.number;
-    request.accepts_harms |= !unaccepted.is_empty();
+    request.accepted_harms = unaccepted.to_vec();
     Ok([warnings(&answer), unaccepted.to_vec()].concat())
 }
 

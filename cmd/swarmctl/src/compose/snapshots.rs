@@ -150,8 +150,8 @@ pub(crate) async fn note_for_change(client: &Client, changed: &Service, quiet: b
             out::note(&format!("warning: this image has no snapshot of {volumes}: {error}"));
         } else if !error.is_empty() {
             out::note(&format!(
-                "to start the image without a snapshot, back up {volumes} with `swarmctl volume \
-                 backup` and try again within an hour, or turn snapshots off for the service"
+                "to start the image without a snapshot, back up {volumes} and try again within an \
+                 hour, or turn snapshots off for the service"
             ));
         }
     }

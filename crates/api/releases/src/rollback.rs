@@ -123,7 +123,7 @@ fn check_harms(
     }
 
     let harms = [harms.sentences(), decrypted].concat();
-    let consent = Consent::given(request.accepts_harms || request.dry_run, &[]);
+    let consent = Consent::given(request.accepts_harms || request.dry_run, &request.accepted_harms);
     admission::harms::check(&harms, consent)?;
     Ok(harms)
 }

@@ -119,8 +119,8 @@ pub(crate) fn advice(state: &State, release: &Release) -> Option<String> {
     };
     if snapshots.iter().any(has_stopped_it) {
         return Some(
-            "to upgrade without a snapshot, back up its volumes with `swarmctl volume backup` and \
-             deploy again within an hour, or add --accept"
+            "to upgrade without a snapshot, back up its volumes and deploy again within an hour, \
+             or add --accept"
                 .to_owned(),
         );
     }

@@ -17,13 +17,13 @@ async fn roll_back(
     client: &Client,
     fields: &Fields,
     dry_run: bool,
+    accepted_harms: Vec<String>,
 ) -> Result<pb::RollbackReleaseResponse> {
     let request = pb::RollbackReleaseRequest {
         stack: fields.get("id").into(),
         number: fields.number("number")?,
         dry_run,
-        // The form has shown the harms, and `perform` checks that no release has begun since.
-        accepts_harms: true,
+        accepted_harms,
         // The manager records this only for a local console that has no user of the cluster.
         local_user: std::env::var("USER").unwrap_or_default(),
         ..pb::RollbackReleaseRequest::default()
@@ -47,7 +47,7 @@ pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
     let stack = query.get("id");
     let kept = list_releases(client, stack).await?;
     let dry_run = true;
-    let preview = roll_back(client, query, dry_run).await?;
+    let preview = roll_back(client, query, dry_run, Vec::new()).await?;
     let Some(planned) = preview.release else {
         let text = preview.warnings.join("\n");
         return Ok(Page::notice("stacks", "There is nothing to roll back", text));
@@ -102,8 +102,13 @@ pub(super) async fn perform(client: &Client, form: &Fields) -> Result<String> {
             newest.number
         )));
     }
+
+    // The form has shown the harms of this preview, because no release has begun since.
+    let dry_run = true;
+    let shown = roll_back(client, form, dry_run, Vec::new()).await?.harms;
+
     let dry_run = false;
-    let answer = roll_back(client, form, dry_run).await?;
+    let answer = roll_back(client, form, dry_run, shown).await?;
     match answer.release {
         Some(started) => Ok(releases::address("release", &started)),
         None => Err(CliError::Failed(answer.warnings.join("\n"))),

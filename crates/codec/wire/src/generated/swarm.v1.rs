@@ -8590,6 +8590,9 @@ pub struct RollbackReleaseRequest {
     /// Whether the user accepts every harm. A dry run returns them in any case.
     #[prost(bool, tag = "2140")]
     pub accepts_harms: bool,
+    /// The harms that the user has read and accepted.
+    #[prost(string, repeated, tag = "2141")]
+    pub accepted_harms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RollbackReleaseResponse {

@@ -28,13 +28,21 @@ pub fn depends_on_snapshot(spec: &ServiceSpec, is_required: bool) -> bool {
     spec.options.requires_snapshot || (is_required && wants_snapshots(spec))
 }
 
-/// Returns whether a copy of a volume has a backup that can take the place of a snapshot.
+/// Returns whether a copy of a volume has a backup that can take the place of a snapshot. It must
+/// be of the present data, as its last image has written it.
 pub fn has_fresh_backup(view: &State, volume: &str, slot: u64) -> bool {
+    let Some(claim) = view.claim(volume, slot) else {
+        return false;
+    };
+    let starts = claim.writers.iter().map(|writer| writer.started_at);
+    let present_since = starts.fold(claim.meta.created_at, Timestamp::max);
+
     view.operations().iter().any(|operation| {
         matches!(operation.work, OperationKind::Backup { .. })
             && operation.phase == Phase::Done
             && operation.volume == volume
             && operation.slot == slot
+            && operation.meta.created_at >= present_since
             && view.time() <= operation.meta.created_at.plus(BACKUP_FRESHNESS)
     })
 }

@@ -72,6 +72,18 @@ fn only_a_backup_that_has_succeeded_takes_the_place_of_the_snapshot() {
 }
 
 #[test]
+fn a_backup_from_before_the_last_upgrade_does_not_stand_for_the_next() {
+    let mut shop = Shop::with_data(&[db(1)]);
+    shop.record_backup(Phase::Done);
+    shop.upgrade_to(&[db(2)]);
+    shop.start_without_consent(db(3)).unwrap();
+
+    shop.finish_work(|_| true);
+
+    assert_eq!(shop.image("db"), "db:2");
+}
+
+#[test]
 fn an_update_by_hand_waits_for_a_failed_snapshot_until_snapshots_are_turned_off() {
     let mut shop = Shop::with_data(&[db(1)]);
     shop.update_by_hand("db", db(2));
