@@ -176,7 +176,8 @@ fn stack_deploy_keeps_the_volume_of_a_project_directory_every_time() -> Result<(
 
     let file = write(cluster, PROJECT)?;
     for _ in 0..2 {
-        let deploy = format!("stack deploy --detach=false --resolve-image never -c {file} shop");
+        let flags = "--accept --detach=false --resolve-image never";
+        let deploy = format!("stack deploy {flags} -c {file} shop");
         assert_has(printed(ctl(cluster, &deploy)?)?, "/files keeps its data");
         assert_eq!(mounts(cluster)?[1], before[1]);
     }
