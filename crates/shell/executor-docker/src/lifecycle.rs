@@ -343,6 +343,7 @@ impl Lifecycle {
                     this.networks.connect(&this.engine, &run, &created.id).await?;
                     entry.set_container(Some(created.id));
                     entry.set_fresh();
+                    entry.observed().lacks_image_volumes = !has_image_volumes;
                     entry.observed().never_ran = true;
                     Ok(Created::Yes)
                 }

@@ -26,6 +26,8 @@ pub(crate) struct TaskTable {
 pub(crate) struct Observed {
     /// The container existed, and has not been started.
     pub(crate) never_ran: bool,
+    /// This process has created it without an image volume, so its start need not look for one.
+    pub(crate) lacks_image_volumes: bool,
     /// The container was seen running, and the engine has been reachable since.
     pub(crate) is_watched: bool,
     /// A start has already returned it as running.

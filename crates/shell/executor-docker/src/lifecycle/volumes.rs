@@ -80,7 +80,7 @@ impl Lifecycle {
         run: &TaskRun,
         entry: &Entry,
     ) -> Result<(), ExecError> {
-        if !keeps_image_volumes(&run.task) {
+        if !keeps_image_volumes(&run.task) || entry.observed().lacks_image_volumes {
             return Ok(());
         }
         let Some(id) = entry.container() else {
