@@ -155,7 +155,7 @@ volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/old}}}";
         let before = shop.spec("shop_a")?;
         assert_has(shop.deploy(&up, &file.replace(old, new))?.refused(1)?, output);
         assert_eq!(shop.spec("shop_a")?, before);
-        let deployed = shop.run(&deploy)?;
+        let deployed = shop.run(&format!("{deploy} --accept"))?;
         assert_has(&deployed.err, output);
         deployed.ok()?;
     }

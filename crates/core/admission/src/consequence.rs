@@ -154,6 +154,9 @@ impl fmt::Display for Data {
 impl fmt::Display for Effect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::DataLeft { data, target, successor: Some(successor) } if successor == data => {
+                write!(f, "{target} gets other options for {data}; its data stays behind")
+            }
             Self::DataLeft { data, target, successor: Some(successor) } => {
                 write!(f, "{target} changes to {successor}; its data stays behind in {data}")
             }
