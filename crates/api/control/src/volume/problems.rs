@@ -337,7 +337,11 @@ mod tests {
             };
             let mut claim = Claim::new(ClaimId::MIN, volume, 1, node.id);
             claim.created = true;
-            let objects = [cluster.into(), node.into(), inventory.into()];
+            let mut mounting = test_state::specs::service("db");
+            mounting.task.container_mut().unwrap().mounts =
+                vec![test_state::mounts::volume(volume, &[])];
+            let service = types::Service::new(types::ServiceId::MIN, mounting);
+            let objects = [cluster.into(), node.into(), service.into(), inventory.into()];
             let state = test_state::state_with(Timestamp::ZERO, objects);
             assert_eq!(is_missing(&state, &claim), expected, "{volume}");
 

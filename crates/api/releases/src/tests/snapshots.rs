@@ -49,7 +49,11 @@ impl Shop {
         description.engine.plugins.push(Capability::LocalSnapshots);
         self.0.update(node).unwrap();
 
-        let local = self.0.state.claims().iter().map(|claim| claim.volume.clone()).collect();
+        // No node knows a plain bind mount as a volume.
+        let state = &self.0.state;
+        let known =
+            state.claims().iter().filter(|claim| !volume_claims::is_plain_bind(state, claim));
+        let local = known.map(|claim| claim.volume.clone()).collect();
         let request = pb::ReportVolumesRequest { local, ..pb::ReportVolumesRequest::default() };
         self.0.write(|draft, _| control::volume::report(draft, NodeId::MIN, request)).unwrap();
     }
