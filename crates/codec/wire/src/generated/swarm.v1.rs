@@ -1305,19 +1305,31 @@ pub mod object_record {
         #[prost(message, tag = "1")]
         Cluster(::prost::alloc::boxed::Box<super::ClusterRecord>),
         #[prost(message, tag = "2")]
-        Node(::prost::alloc::boxed::Box<super::super::super::docker::swarmkit::v1::Node>),
+        Node(
+            ::prost::alloc::boxed::Box<super::super::super::docker::swarmkit::v1::Node>,
+        ),
         #[prost(message, tag = "3")]
-        Service(::prost::alloc::boxed::Box<super::super::super::docker::swarmkit::v1::Service>),
+        Service(
+            ::prost::alloc::boxed::Box<
+                super::super::super::docker::swarmkit::v1::Service,
+            >,
+        ),
         #[prost(message, tag = "4")]
         Task(::prost::alloc::boxed::Box<super::TaskRecord>),
         #[prost(message, tag = "5")]
-        Network(::prost::alloc::boxed::Box<super::super::super::docker::swarmkit::v1::Network>),
+        Network(
+            ::prost::alloc::boxed::Box<
+                super::super::super::docker::swarmkit::v1::Network,
+            >,
+        ),
         #[prost(message, tag = "6")]
         Secret(super::super::super::docker::swarmkit::v1::Secret),
         #[prost(message, tag = "7")]
         Config(super::super::super::docker::swarmkit::v1::Config),
         #[prost(message, tag = "8")]
-        Volume(::prost::alloc::boxed::Box<super::super::super::docker::swarmkit::v1::Volume>),
+        Volume(
+            ::prost::alloc::boxed::Box<super::super::super::docker::swarmkit::v1::Volume>,
+        ),
         #[prost(message, tag = "9")]
         Extension(super::super::super::docker::swarmkit::v1::Extension),
         #[prost(message, tag = "10")]
@@ -1514,8 +1526,8 @@ pub struct TokenAgeRecord {
     #[prost(fixed64, tag = "1")]
     pub since_ns: u64,
     /// Empty if no earlier token is accepted.
-    #[prost(bytes = "vec", tag = "2")]
-    pub previous: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub previous: ::prost::bytes::Bytes,
     #[prost(fixed64, tag = "3")]
     pub previous_since_ns: u64,
 }
@@ -1773,7 +1785,17 @@ pub struct RemovalRecord {
 }
 /// Nested message and enum types in `RemovalRecord`.
 pub mod removal_record {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Spare {
         Kept = 0,
@@ -1888,24 +1910,31 @@ pub struct TaskRecord {
     #[prost(bytes = "bytes", tag = "8")]
     pub node_id: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "9")]
-    pub annotations: ::core::option::Option<super::super::docker::swarmkit::v1::Annotations>,
+    pub annotations: ::core::option::Option<
+        super::super::docker::swarmkit::v1::Annotations,
+    >,
     #[prost(message, optional, tag = "10")]
     pub status: ::core::option::Option<TaskStatusRecord>,
     #[prost(enumeration = "super::super::docker::swarmkit::v1::TaskState", tag = "11")]
     pub desired_state: i32,
     #[prost(message, repeated, tag = "12")]
-    pub networks: ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::NetworkAttachment>,
+    pub networks: ::prost::alloc::vec::Vec<
+        super::super::docker::swarmkit::v1::NetworkAttachment,
+    >,
     #[prost(message, optional, tag = "13")]
     pub endpoint: ::core::option::Option<super::super::docker::swarmkit::v1::Endpoint>,
     #[prost(message, optional, tag = "14")]
     pub log_driver: ::core::option::Option<super::super::docker::swarmkit::v1::Driver>,
     #[prost(message, repeated, tag = "15")]
-    pub assigned_generic_resources:
-        ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::GenericResource>,
+    pub assigned_generic_resources: ::prost::alloc::vec::Vec<
+        super::super::docker::swarmkit::v1::GenericResource,
+    >,
     #[prost(uint64, optional, tag = "16")]
     pub job_iteration: ::core::option::Option<u64>,
     #[prost(message, repeated, tag = "17")]
-    pub volumes: ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::VolumeAttachment>,
+    pub volumes: ::prost::alloc::vec::Vec<
+        super::super::docker::swarmkit::v1::VolumeAttachment,
+    >,
     /// Absent when it is the revision that service_id and spec_version name.
     #[prost(message, optional, boxed, tag = "18")]
     pub service_spec: ::core::option::Option<
@@ -1931,7 +1960,9 @@ pub struct TaskStatusRecord {
     #[prost(string, tag = "4")]
     pub err: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "5")]
-    pub container: ::core::option::Option<super::super::docker::swarmkit::v1::ContainerStatus>,
+    pub container: ::core::option::Option<
+        super::super::docker::swarmkit::v1::ContainerStatus,
+    >,
     #[prost(message, repeated, tag = "6")]
     pub ports: ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::PortConfig>,
     #[prost(bytes = "bytes", tag = "7")]
@@ -2431,7 +2462,9 @@ pub struct StackRecord {
     pub backups_changed_at_ns: u64,
     /// Digests of the backup settings of the services that were removed since the last change.
     #[prost(string, repeated, tag = "1581")]
-    pub removed_backup_settings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    pub removed_backup_settings: ::prost::alloc::vec::Vec<
+        ::prost::alloc::string::String,
+    >,
     /// In these four, 0 is no limit.
     #[prost(uint64, tag = "260")]
     pub quota_tasks: u64,
@@ -3007,7 +3040,10 @@ pub struct ListProblemsResponse {
     pub omitted: u32,
     /// For the key of each muted problem, the seconds until the mute ends.
     #[prost(btree_map = "string, uint64", tag = "1270")]
-    pub muted_secs: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, u64>,
+    pub muted_secs: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MuteProblemRequest {
@@ -3292,7 +3328,17 @@ pub struct StartOperationRequest {
 }
 /// Nested message and enum types in `StartOperationRequest`.
 pub mod start_operation_request {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         Unspecified = 0,
@@ -3606,7 +3652,17 @@ pub struct TransferFrame {
 }
 /// Nested message and enum types in `TransferFrame`.
 pub mod transfer_frame {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Step {
         Unspecified = 0,
@@ -3851,7 +3907,9 @@ pub struct ResolveImageResponse {
     pub image: ::prost::alloc::string::String,
     /// What it was built for; empty if the registry does not say.
     #[prost(message, repeated, tag = "2")]
-    pub platforms: ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::Platform>,
+    pub platforms: ::prost::alloc::vec::Vec<
+        super::super::docker::swarmkit::v1::Platform,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnlockRequest {
@@ -3998,7 +4056,17 @@ pub struct Member {
 }
 /// Nested message and enum types in `Member`.
 pub mod member {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Role {
         Unspecified = 0,
@@ -4034,7 +4102,17 @@ pub mod member {
             }
         }
     }
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Reachability {
         Unspecified = 0,
@@ -4095,7 +4173,17 @@ pub struct DiskStatus {
 }
 /// Nested message and enum types in `DiskStatus`.
 pub mod disk_status {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum State {
         Unspecified = 0,
@@ -4178,8 +4266,9 @@ pub struct RotateCertificateResponse {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StreamTasksRequest {
     #[prost(message, optional, tag = "1")]
-    pub filters:
-        ::core::option::Option<super::super::docker::swarmkit::v1::list_tasks_request::Filters>,
+    pub filters: ::core::option::Option<
+        super::super::docker::swarmkit::v1::list_tasks_request::Filters,
+    >,
     /// Tasks in one message; 0 lets the manager choose.
     #[prost(uint32, tag = "2")]
     pub page_size: u32,
@@ -4481,11 +4570,15 @@ pub struct ServiceProgress {
     #[prost(bool, tag = "13")]
     pub truncated: bool,
     #[prost(message, optional, tag = "14")]
-    pub update_status: ::core::option::Option<super::super::docker::swarmkit::v1::UpdateStatus>,
+    pub update_status: ::core::option::Option<
+        super::super::docker::swarmkit::v1::UpdateStatus,
+    >,
     #[prost(message, optional, tag = "15")]
     pub version: ::core::option::Option<super::super::docker::swarmkit::v1::Version>,
     #[prost(message, optional, tag = "16")]
-    pub spec_version: ::core::option::Option<super::super::docker::swarmkit::v1::Version>,
+    pub spec_version: ::core::option::Option<
+        super::super::docker::swarmkit::v1::Version,
+    >,
     /// A task that has run for this long counts as stable; 0 when running is enough.
     #[prost(int64, tag = "17")]
     pub monitor_ns: i64,
@@ -4507,7 +4600,17 @@ pub struct ServiceProgress {
 }
 /// Nested message and enum types in `ServiceProgress`.
 pub mod service_progress {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Phase {
         Unspecified = 0,
@@ -4609,9 +4712,13 @@ pub struct PlanServiceResponse {
     pub version: ::core::option::Option<super::super::docker::swarmkit::v1::Version>,
     /// Absent for a new service.
     #[prost(message, optional, tag = "4")]
-    pub old_spec: ::core::option::Option<super::super::docker::swarmkit::v1::ServiceSpec>,
+    pub old_spec: ::core::option::Option<
+        super::super::docker::swarmkit::v1::ServiceSpec,
+    >,
     #[prost(message, optional, tag = "5")]
-    pub new_spec: ::core::option::Option<super::super::docker::swarmkit::v1::ServiceSpec>,
+    pub new_spec: ::core::option::Option<
+        super::super::docker::swarmkit::v1::ServiceSpec,
+    >,
     #[prost(uint64, tag = "6")]
     pub tasks_created: u64,
     #[prost(uint64, tag = "7")]
@@ -5957,7 +6064,9 @@ pub struct SearchLogsRequest {
 pub struct KeptLines {
     /// A gap is a line on standard error that begins with "\[swarmd\]".
     #[prost(message, repeated, tag = "1")]
-    pub messages: ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::LogMessage>,
+    pub messages: ::prost::alloc::vec::Vec<
+        super::super::docker::swarmkit::v1::LogMessage,
+    >,
     /// The tasks of the kept lines among the messages.
     #[prost(message, repeated, tag = "2")]
     pub tasks: ::prost::alloc::vec::Vec<LoggedTask>,
@@ -6786,9 +6895,13 @@ pub struct AssignWith {
     #[prost(bytes = "bytes", tag = "2")]
     pub node_id: ::prost::bytes::Bytes,
     #[prost(message, repeated, tag = "3")]
-    pub generic: ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::GenericResource>,
+    pub generic: ::prost::alloc::vec::Vec<
+        super::super::docker::swarmkit::v1::GenericResource,
+    >,
     #[prost(message, repeated, tag = "4")]
-    pub volumes: ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::VolumeAttachment>,
+    pub volumes: ::prost::alloc::vec::Vec<
+        super::super::docker::swarmkit::v1::VolumeAttachment,
+    >,
 }
 /// Statuses recorded together.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6845,7 +6958,17 @@ pub struct SetMemberOverrideRequest {
 }
 /// Nested message and enum types in `SetMemberOverrideRequest`.
 pub mod set_member_override_request {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Scope {
         Unspecified = 0,
@@ -7274,18 +7397,22 @@ pub mod mesh_changed {
         #[prost(string, tag = "2")]
         pub node_id: ::prost::alloc::string::String,
         #[prost(message, optional, tag = "3")]
-        pub endpoint: ::core::option::Option<super::super::super::docker::swarmkit::v1::Endpoint>,
+        pub endpoint: ::core::option::Option<
+            super::super::super::docker::swarmkit::v1::Endpoint,
+        >,
         /// Whether its service sends it work.
         #[prost(bool, tag = "4")]
         pub serves: bool,
         /// Further ports of the endpoint, for 127.0.0.1 alone. A reader adds them to it.
         #[prost(message, repeated, tag = "50")]
-        pub localhost_ports:
-            ::prost::alloc::vec::Vec<super::super::super::docker::swarmkit::v1::PortConfig>,
+        pub localhost_ports: ::prost::alloc::vec::Vec<
+            super::super::super::docker::swarmkit::v1::PortConfig,
+        >,
         /// Likewise the ports for one address or interface, or for some nodes.
         #[prost(message, repeated, tag = "51")]
-        pub scoped_ports:
-            ::prost::alloc::vec::Vec<super::super::super::docker::swarmkit::v1::PortConfig>,
+        pub scoped_ports: ::prost::alloc::vec::Vec<
+            super::super::super::docker::swarmkit::v1::PortConfig,
+        >,
         /// For each of those with constraints.
         #[prost(message, repeated, tag = "52")]
         pub matching: ::prost::alloc::vec::Vec<Matching>,
@@ -7444,7 +7571,17 @@ pub struct NodeImpact {
 }
 /// Nested message and enum types in `NodeImpact`.
 pub mod node_impact {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Quorum {
         Unspecified = 0,
@@ -7543,7 +7680,17 @@ pub struct ServiceImpact {
 /// Nested message and enum types in `ServiceImpact`.
 pub mod service_impact {
     /// From the mildest to the worst.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Outcome {
         Unspecified = 0,
@@ -7603,7 +7750,17 @@ pub struct RouteFailure {
 }
 /// Nested message and enum types in `RouteFailure`.
 pub mod route_failure {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Cause {
         Unspecified = 0,
@@ -7709,7 +7866,17 @@ pub struct RecoveredVolume {
 }
 /// Nested message and enum types in `RecoveredVolume`.
 pub mod recovered_volume {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Source {
         Unspecified = 0,
@@ -8114,7 +8281,9 @@ impl RaftMessageKind {
             "RAFT_MESSAGE_KIND_REQUEST_VOTE" => Some(Self::RequestVote),
             "RAFT_MESSAGE_KIND_REQUEST_VOTE_RESPONSE" => Some(Self::RequestVoteResponse),
             "RAFT_MESSAGE_KIND_REQUEST_PRE_VOTE" => Some(Self::RequestPreVote),
-            "RAFT_MESSAGE_KIND_REQUEST_PRE_VOTE_RESPONSE" => Some(Self::RequestPreVoteResponse),
+            "RAFT_MESSAGE_KIND_REQUEST_PRE_VOTE_RESPONSE" => {
+                Some(Self::RequestPreVoteResponse)
+            }
             "RAFT_MESSAGE_KIND_HEARTBEAT" => Some(Self::Heartbeat),
             "RAFT_MESSAGE_KIND_HEARTBEAT_RESPONSE" => Some(Self::HeartbeatResponse),
             "RAFT_MESSAGE_KIND_SNAPSHOT" => Some(Self::Snapshot),
@@ -8222,7 +8391,17 @@ pub struct RebootProgress {
 }
 /// Nested message and enum types in `RebootProgress`.
 pub mod reboot_progress {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum State {
         Queued = 0,
@@ -8283,7 +8462,17 @@ pub struct ReportPatchRequest {
 }
 /// Nested message and enum types in `ReportPatchRequest`.
 pub mod report_patch_request {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Progress {
         Working = 0,
@@ -9207,7 +9396,17 @@ pub struct VolumeLocation {
 }
 /// Nested message and enum types in `VolumeLocation`.
 pub mod volume_location {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Status {
         Unspecified = 0,
