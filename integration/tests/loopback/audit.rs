@@ -10,6 +10,7 @@ use crate::support::SOON;
 
 #[test]
 fn the_receiving_manager_audits_changes_and_rejections() -> anyhow::Result<()> {
+    integration::expect_problems(&[integration::Problems::Kind("join-token-expired")]);
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form_with(1, 0, &["--audit-log=stderr"])?;
     let path = cluster.dir().join("audit").display().to_string();

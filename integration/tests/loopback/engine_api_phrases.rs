@@ -30,6 +30,7 @@ fn start_standby(cluster: &mut Cluster, node: usize, state: &str) -> Result<Dock
 
 #[test]
 fn errors_of_init_join_and_unlock_have_the_phrases_of_dockerd() -> Result<()> {
+    integration::expect_problems(&[integration::Problems::Kind("join-token-expired")]);
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 0)?;
     let manager = cluster.node(0).endpoint();

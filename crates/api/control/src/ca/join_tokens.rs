@@ -176,17 +176,31 @@ pub fn admit(
         return Err(ControlError::Unavailable("the cluster is being set up; try again".into()));
     };
 
+    let from = from.map(|ip| ip.to_canonical());
     let why = match check(&cluster, token)? {
-        Ok(role) => return Ok(Admission::Granted(role)),
+        Ok(role) => {
+            forget_refusal(draft, &cluster, from)?;
+            return Ok(Admission::Granted(role));
+        }
         Err(why) => why,
     };
+
     if why == TokenRefused::Mismatch(TokenMismatch::Rotated)
         && cluster.feature_level >= EXPIRING_TOKENS
         && let Some(from) = from
     {
-        record_refusal(draft, &cluster, from.to_canonical())?;
+        record_refusal(draft, &cluster, from)?;
     }
     Ok(Admission::Refused(refusal(&why)))
+}
+
+fn forget_refusal(draft: &mut Draft, cluster: &Cluster, from: Option<IpAddr>) -> Result<()> {
+    let mut refused_joins = cluster.refused_joins.clone();
+    refused_joins.retain(|refused| Some(refused.from) != from);
+    if refused_joins.len() == cluster.refused_joins.len() {
+        return Ok(());
+    }
+    crud::update(draft, Cluster { refused_joins, ..cluster.clone() }, State::clusters).map(drop)
 }
 
 fn record_refusal(draft: &mut Draft, cluster: &Cluster, from: IpAddr) -> Result<()> {
@@ -203,14 +217,6 @@ fn record_refusal(draft: &mut Draft, cluster: &Cluster, from: IpAddr) -> Result<
 
 /// Returns the recent attempts with an expired token, of the machines that have not joined since.
 pub fn refused_joins(state: &State, now: Timestamp) -> Vec<RefusedJoin> {
-    let has_joined = |refused: &RefusedJoin| {
-        state.nodes().iter().any(|node| {
-            node.meta.created_at > refused.at
-                && node.status.ip().is_some_and(|ip| ip.to_canonical() == refused.from)
-        })
-    };
-
     let stored = state.cluster().into_iter().flat_map(|cluster| &cluster.refused_joins);
-    let recent = stored.copied().filter(|refused| now.since(refused.at) < REPORT_TIME);
-    recent.filter(|refused| !has_joined(refused)).collect()
+    stored.copied().filter(|refused| now.since(refused.at) < REPORT_TIME).collect()
 }

@@ -1,7 +1,6 @@
-use test_state::{World, node_id};
+use test_state::World;
 use types::level::{NEWEST, PREVIOUS};
 use types::token_expiry::WORKER_LIFETIME_LABEL;
-use types::{Node, NodeSpec};
 
 use super::*;
 
@@ -134,9 +133,8 @@ fn a_refused_machine_is_reported_until_it_joins_or_for_a_day() {
     assert_eq!(reported(&world), [machine(1), machine(2)]);
 
     world.wait(hours(1));
-    let mut node = Node::new(node_id(2), NodeSpec::default());
-    node.status.addr = machine(1).to_string();
-    world.create(node);
+    let current = shown(&world).worker;
+    join_from(&mut world, &current, machine(1));
     assert_eq!(reported(&world), [machine(2)]);
 
     world.wait(hours(24));
