@@ -170,17 +170,13 @@ mod tests {
         assert!(upgrade(published()).is_empty());
         assert_eq!(
             upgrade(published().with_image("redis")),
-            [
-                "service web: port 8080-8081/tcp closes except on localhost, because it belongs to a \
-              database; to keep it open, write 0.0.0.0: before it"
-            ]
+            ["service web: port 8080-8081/tcp closes except on localhost, because it belongs to \
+                 a database; to keep it open, write 0.0.0.0: before it"]
         );
         assert_eq!(
             upgrade(published().with_constraint("node.hostname==n2")),
-            [
-                "service web: port 8080-8081/tcp closes on n1, where the service cannot run; to keep \
-              it open, give it `mode: ingress`"
-            ]
+            ["service web: port 8080-8081/tcp closes on n1, where the service cannot run; to \
+                 keep it open, give it `mode: ingress`"]
         );
     }
 

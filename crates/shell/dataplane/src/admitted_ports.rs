@@ -296,7 +296,7 @@ mod tests {
 -A ufw-user-input -p udp -m udp --dport 53 -j ACCEPT
 -A ufw-user-input -p tcp -m tcp --dport 8081 -j DROP
 -A ufw-user-input -p tcp -m multiport --dports 443,8080:8090 -j ACCEPT
--A ufw-user-input -p tcp -m tcp --dport 2222 -m conntrack --ctstate NEW -m recent --update --seconds 30 -j ufw-user-limit
+-A ufw-user-input -p tcp -m tcp --dport 2222 -m recent --update --seconds 30 -j ufw-user-limit
 -A ufw-user-input -p tcp -m tcp --dport 2222 -j ufw-user-limit-accept
 -A ufw-user-input -s 10.0.1.0/24 -j ACCEPT
 -A ufw-user-input -i eth1 -p tcp -m tcp --dport 9000 -j ACCEPT

@@ -9,7 +9,7 @@ use crate::swarm::v1;
 pub(super) fn age(age: &TokenAge) -> Option<v1::TokenAgeRecord> {
     age.since.is_set().then(|| v1::TokenAgeRecord {
         since_ns: age.since.0,
-        previous: age.previous.expose().to_vec(),
+        previous: age.previous.expose().to_vec().into(),
         previous_since_ns: age.previous_since.0,
     })
 }
@@ -18,7 +18,7 @@ pub(super) fn read_age(record: Option<v1::TokenAgeRecord>) -> TokenAge {
     let record = record.unwrap_or_default();
     TokenAge {
         since: Timestamp(record.since_ns),
-        previous: SecretBytes::new(record.previous),
+        previous: SecretBytes::new(record.previous.to_vec()),
         previous_since: Timestamp(record.previous_since_ns),
     }
 }
