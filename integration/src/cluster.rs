@@ -429,7 +429,7 @@ impl Cluster {
             Testbed::Rig(rig) => {
                 let mut command = rig.command(node + 1);
                 command.arg(self.binaries.swarmd());
-                // Hosts may have only `wireguard-go`, which is slow. Tests of encryption ask for it.
+                // `wireguard-go` is slow, so only tests of encryption ask for it.
                 if !self.nodes[node].encrypts_by_default {
                     command.env("SWARMD_ENCRYPT_TRAFFIC", "false");
                 }

@@ -237,8 +237,8 @@ pub(crate) struct InitArgs {
     #[arg(long, env = "SWARMD_DATA_PATH_PORT", value_name = "PORT")]
     #[arg(value_parser = clap::value_parser!(u16).range(1_024..=49_151))]
     pub data_path_port: Option<u16>,
-    /// Encrypt all overlay networks and the routing mesh with WireGuard [default: true, but a single
-    /// machine may lack WireGuard]
+    /// Encrypt all overlay networks and the routing mesh with WireGuard [default: true, but a
+    /// single machine may lack WireGuard]
     #[arg(long, env = ENCRYPT_TRAFFIC, value_name = "BOOL", require_equals = true)]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     pub encrypt_traffic: Option<bool>,

@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use pki::rotation::{Goal, Signer};
-use types::cluster::RootCa;
 use types::{Node, NodeState};
 use wire::api;
 
 use crate::client::{Client, call};
 use crate::error::Result;
+use crate::wait::Wait;
 use crate::{list, out, root_ca};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How often the command looks whether a rotation has ended.
-const POLLS_MAX: usize = 150;
+/// How long the command waits for a rotation.
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Removes a node. If that starts a root rotation, waits for its end, because the join tokens
 /// change once more and the next command often adds a replacement.
@@ -46,7 +46,7 @@ pub async fn remove_node(
         out::note(&format!(
             "warning: node {name} still has the keys of a manager; the join tokens are rotated, \
              but the root CA that you supplied is not\n\
-             hint: if the cluster has the key of that root, erase the node's disk or rotate the root"
+             hint: if the cluster has the key of that root, erase the node's disk or rotate it"
         ));
     }
     Ok(())
@@ -54,20 +54,20 @@ pub async fn remove_node(
 
 /// Returns whether the rotation has ended. It does not wait for nodes that are away.
 async fn wait_for_rotation(client: &Client) -> Result<bool> {
-    for _ in 0..POLLS_MAX {
-        let roots: RootCa = root_ca::read(client).await?;
+    let mut wait = Wait::for_work("the rotation").every(POLL_INTERVAL).at_most(ROTATION_TIMEOUT);
+    loop {
+        let roots = wait.ask(|| root_ca::read(client)).await?;
         let Some(goal) = Goal::of(&roots) else {
             return Ok(true);
         };
 
-        let nodes = list::nodes(client, Vec::new()).await?.into_iter();
+        let nodes = wait.ask(|| list::nodes(client, Vec::new())).await?.into_iter();
         let mut nodes = nodes.filter_map(|node| Node::try_from(node).ok());
-        if nodes.any(|node| is_away(&node) && goal.blocker(&node).is_some()) {
+        let is_blocked = nodes.any(|node| is_away(&node) && goal.blocker(&node).is_some());
+        if is_blocked || !wait.try_again().await {
             return Ok(false);
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Ok(false)
 }
 
 fn is_away(node: &Node) -> bool {

@@ -8,8 +8,8 @@ use crate::{Capability, Node, NodeId, NodeState, Timestamp};
 pub const REQUIREMENTS: &str =
     "swarmd with Docker, wireguard-tools, and wireguard-go if the kernel has no WireGuard";
 
-/// The metadata key under which a joining machine with overlay networks says whether it can encrypt,
-/// as `true` or `false`.
+/// The metadata key under which a joining machine with overlay networks says whether it can
+/// encrypt, as `true` or `false`.
 pub const CAN_ENCRYPT_KEY: &str = "swarm-can-encrypt";
 
 /// The metadata key under which a manager of an encrypted cluster tells a joining machine its

@@ -43,10 +43,11 @@ impl World {
     /// Runs a script on a host, and returns both of its outputs.
     pub(super) fn sh(&self, host: usize, script: &str) -> Result<String> {
         let dir = self.binaries.dir().display();
-        // The load of the test machine must not make its nodes impaired. Tests of encryption ask
-        // for it.
+        // The load of the test machine must not make its nodes impaired. Only tests of encryption
+        // ask for it.
         let script = format!(
-            "export PATH='{dir}':$PATH SWARMD_SIMULATED_ROOT=/nonexistent SWARMD_ENCRYPT_TRAFFIC=false
+            "export PATH='{dir}':$PATH SWARMD_SIMULATED_ROOT=/nonexistent
+             export SWARMD_ENCRYPT_TRAFFIC=false
              output=$( ({script}) 2>&1 ) || {{ echo \"$output\" >&2; exit 1; }}
              echo \"$output\""
         );

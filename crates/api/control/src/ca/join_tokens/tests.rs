@@ -1,3 +1,5 @@
+//! The life of join tokens, and the attempts with expired ones.
+
 use test_state::World;
 use types::level::{NEWEST, PREVIOUS};
 use types::token_expiry::WORKER_LIFETIME_LABEL;

@@ -1,13 +1,13 @@
 //! Encrypts the traffic of a cluster without being asked, and keeps out machines that cannot.
 //!
-//! | [`Cluster::wants_encryption`] | Encryption starts when | A join is refused if |
-//! |---|---|---|
-//! | `Some(true)`, a new cluster | every node can encrypt | it would add a second node that sends cleartext |
-//! | `None`, an upgraded cluster | every node is also ready and has the kernel's WireGuard | encryption is on, and the machine lacks it |
-//! | `Some(false)` | an admin turns it on | the same |
+//! [`Cluster::wants_encryption`] decides when encryption starts:
 //!
-//! Only nodes with overlay networks count. The leader calls [`start`] for each data path report, and
-//! [`check_join`] for each machine that joins.
+//! - `Some(true)`, in a new cluster: when every node can encrypt. Until then, no second node joins.
+//! - `None`, in an upgraded cluster: when every node is also ready and has the kernel's WireGuard.
+//! - `Some(false)`: when an admin turns it on.
+//!
+//! Only nodes with overlay networks count. The leader calls [`start`] for each data path report,
+//! and [`check_join`] for each machine that joins.
 
 use cluster_state::{Draft, State};
 use types::data_path::{REQUIREMENTS, TrafficEncryption, wireguard_port};
