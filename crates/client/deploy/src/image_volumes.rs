@@ -1,9 +1,9 @@
 //! Keeps the volumes that only a service's image declares (see [`types::image_volume`]).
 //!
-//! `compose up` adds a label that makes every node give such a volume a lasting name, also below the
-//! feature level at which that is the default. If a service still runs with anonymous volumes, they
-//! are found while planning, and adopted under their new names just before its tasks are replaced.
-//! See `design/volumes.md`.
+//! `compose up` adds a label that makes every node give such a volume a lasting name, also below
+//! the feature level at which that is the default. If a service still runs with anonymous volumes,
+//! they are found while planning, and adopted under their new names just before its tasks are
+//! replaced. See `design/volumes.md`.
 
 pub(crate) mod inspect;
 pub(crate) mod spec;

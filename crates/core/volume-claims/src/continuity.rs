@@ -88,8 +88,8 @@ pub fn keep_image_volumes(
     wanted: &mut ServiceSpec,
     author: Author<'_>,
 ) {
-    // Adding the label would replace the tasks. A member needs none, and neither does a service that
-    // has relied on the default so far.
+    // Adding the label would replace the tasks. A member needs none, and neither does a service
+    // that has relied on the default so far.
     let has_label = current.task.container().is_some_and(image_volume::are_kept_by);
     let keeps_default = !image_volume::are_asked_for(current) && image_volume::are_kept(wanted);
     if keeps_default || (!has_label && image_volume::are_asked_for(wanted)) {

@@ -2,9 +2,9 @@
 //!
 //! Such a volume is claimed once its node reports it. When a task has written to it, the task waits
 //! for that node, like a task with a pinned volume. Temporary files, caches and logs do not count.
-//! One of several replicas gives up a lost node: it starts elsewhere without the data, and the claim
-//! follows it. Even a replica keeps waiting for files that are protected (see [`ImageData`]), or
-//! that its [`peers`] may copy from.
+//! One of several replicas gives up a lost node: it starts elsewhere without the data, and the
+//! claim follows it. Even a replica keeps waiting for files that are protected (see [`ImageData`]),
+//! or that its [`peers`] may copy from.
 
 use cluster_state::{Action, Guard, State, Step};
 use types::container::{Mount, MountKind};
@@ -123,8 +123,8 @@ fn prefix_of(task: &Task) -> Option<String> {
         .then(|| image_volume::slot_prefix(&spec.annotations.name, task.slot))
 }
 
-/// Whether replicas give up the image volumes on a node. A node that was drained before it went down
-/// is in maintenance, and its tasks keep waiting for it.
+/// Whether replicas give up the image volumes on a node. A node that was drained before it went
+/// down is in maintenance, and its tasks keep waiting for it.
 fn is_given_up(view: &State, node: NodeId) -> bool {
     let is_drained = view
         .nodes()

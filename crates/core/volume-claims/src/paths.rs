@@ -1,10 +1,10 @@
 //! The claims of writable host paths for which the user has chosen no placement, as those of
 //! `stack deploy` and `service create` are.
 //!
-//! Such a path has one copy, and its tasks wait for it. Replicas that are limited per node each wait
-//! for their own. A path gets no claim if it is on network storage, is meant for temporary files,
-//! caches or logs, or if its service may run on only one node. Copies that differ already are left
-//! to the operator. See `design/decisions/0821-claim-plain-bind-mounts-in-the-leader.md`.
+//! Such a path has one copy, and its tasks wait for it. Replicas that are limited per node each
+//! wait for their own. A path gets no claim if it is on network storage, is meant for temporary
+//! files, caches or logs, or if its service may run on only one node. Copies that differ already
+//! are left to the operator. See `design/decisions/0821-claim-plain-bind-mounts-in-the-leader.md`.
 
 use std::collections::BTreeSet;
 

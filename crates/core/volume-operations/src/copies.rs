@@ -155,7 +155,8 @@ impl<'a> Copies<'a> {
     }
 
     /// The copies on a node that are pinned or have a backup, by name. Other copies need no
-    /// recovery, because their tasks start on any node, and nor do the image volumes that no task waits for.
+    /// recovery, because their tasks start on any node, and nor do the image volumes that no task
+    /// waits for.
     pub fn on(&self, node: NodeId) -> Vec<HeldCopy> {
         let mut claims = BTreeMap::<&str, Vec<&Claim>>::new();
         for claim in self.view.claims().iter().filter(|claim| claim.node == node) {
