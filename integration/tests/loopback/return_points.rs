@@ -119,7 +119,7 @@ fn each_point_on_one_node_comes_back_with_its_command() -> Result<()> {
 
     let kept = replaced.split(' ').find(|word| word.contains(".before-")).unwrap_or_default();
     shop.write("db:2", &format!("name: {kept}"))?;
-    let up = advice("swarmctl compose up -d").printed_in(&replaced)?;
+    let up = advice("swarmctl compose up -d").printed_in(&replaced)?.with(&["--accept"]);
     up.in_project(&shop.file()).run(&mut shop.0, 0)?;
     assert_has(shop.ok("service inspect shop_db")?, kept);
     assert_eq!(fs::read_to_string(shop.path(0, kept, "rows"))?, "after the upgrade");
