@@ -206,8 +206,14 @@ impl Cluster {
         let worker_token = ready.worker_token.clone().expect("a join token");
 
         let mut control = first.control().await;
-        let listed = control.list_clusters(api::ListClustersRequest::default()).await.unwrap();
-        let root = listed.into_inner().clusters.remove(0).root_ca.expect("the root");
+        let listed = control.list_clusters(api::ListClustersRequest::default()).await;
+        let root = listed
+            .expect("the cluster is listed")
+            .into_inner()
+            .clusters
+            .remove(0)
+            .root_ca
+            .expect("the root");
         let manager_token = root.join_tokens.expect("join tokens").manager;
         Self { first, ready, worker_token, manager_token }
     }
