@@ -64,7 +64,7 @@ pub(crate) fn unset(project: &Project, remark: &str) {
     }
 }
 
-/// Returns a sentence for each running value that the deploy would empty because a variable is not set.
+/// Returns a sentence for each running value that an unset variable would empty.
 ///
 /// # Errors
 /// If the services cannot be listed.

@@ -143,7 +143,7 @@ pub(crate) struct Found {
     pub(crate) denied: Vec<NewVolume>,
 }
 
-/// Looks for backups with other data, and warns of those that are no harm.
+/// Looks for backups with other data, and warns of those that do no harm.
 pub(crate) async fn search(client: &Client, volumes: Vec<NewVolume>) -> Found {
     let searches = volumes.into_iter().map(|volume| async move {
         let listing =

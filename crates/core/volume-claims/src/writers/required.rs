@@ -73,8 +73,8 @@ pub fn is_new_to_data(view: &State, spec: &ServiceSpec) -> Option<bool> {
     (!trails.is_empty()).then(|| trails.iter().any(is_new))
 }
 
-/// Returns whether a task of a spec must not start without the snapshot that began at this time, and
-/// has this mark.
+/// Returns whether a task of a spec must not start without the snapshot that began at this time,
+/// and has this mark.
 pub(super) fn binds(
     view: &State,
     spec: &ServiceSpec,
