@@ -95,6 +95,11 @@ fn compare(old: &Route, new: &Route, requests: &Route) -> Vec<Effect> {
         return Vec::new();
     }
 
+    // Nobody has asked for the `deny` of a refused router. It ends when the fault is corrected.
+    if ingress_traefik::refusal_of(old).is_some() {
+        return Vec::new();
+    }
+
     let kinds: BTreeSet<_> = old.protections().map(|(key, _)| middleware::kind(key)).collect();
     let mut effects = Vec::new();
     for kind in kinds {
@@ -120,6 +125,19 @@ mod tests {
     use types::{ClusterId, Service, ServiceId, Timestamp};
 
     use super::*;
+
+    #[test]
+    fn a_refused_router_has_no_protection_to_lose_but_a_denying_one_has() {
+        let open: Route = "a.test:80".parse().unwrap();
+        let denying = |cause: &str| Route {
+            router: Some("site".to_owned()),
+            middlewares: vec![("deny".to_owned(), cause.to_owned())],
+            ..open.clone()
+        };
+
+        assert!(compare(&denying("it waits for its Traefik service"), &open, &open).is_empty());
+        assert_eq!(compare(&denying(""), &open, &open).len(), 1);
+    }
 
     #[test]
     fn a_route_without_a_priority_outranks_one_with_a_negative_priority() {
