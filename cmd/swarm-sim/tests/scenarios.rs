@@ -7,7 +7,6 @@ use sim::{Bug, Marks, Options, Scenario, run_scenario};
 const REFUSED: &[&str] = &[
     "a_port_goes_from_one_service_to_another",
     "a_single_copy_keeps_all_its_tasks_under_faults",
-    "upgrades_are_undone_with_their_data",
     "volumes_are_moved_and_restored_under_faults",
 ];
 
