@@ -33,8 +33,8 @@ pub(crate) struct ApiVersion(pub(crate) usize, pub(crate) usize);
 pub enum ConnectError {
     /// The engine does not respond.
     #[error(
-        "the Docker Engine at {address} does not answer: {why}; start it, name another with \
-         --docker-host, or run without it with --executor process"
+        "the Docker Engine at {address} does not answer: {why}; install or start it, or name \
+         another with --docker-host; --executor process runs tasks without containers instead"
     )]
     Unreachable {
         /// The engine's address.
