@@ -11,6 +11,7 @@
 extern crate test_attribute;
 
 mod backups;
+mod clients;
 mod container;
 mod deployers;
 mod engines;
