@@ -1,7 +1,7 @@
 //! Helpers for commands that read a server stream and print it as a table.
 
+pub(crate) use manager_client::list::collect;
 use serde_json::Value;
-use tonic::{Response, Status, Streaming};
 
 use crate::error::{CliError, Result};
 use crate::out;
@@ -24,16 +24,4 @@ pub(crate) fn table(
     let listing =
         Listing { columns, extra: if has_id { &[] } else { &[("ID", "ID")] }, table: None, rows };
     out::list(&listing, args)
-}
-
-/// Collects a server stream into a single response.
-pub(crate) async fn collect<T>(
-    opened: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
-) -> Result<Response<Vec<T>>, Status> {
-    let mut stream = opened.await?.into_inner();
-    let mut all = Vec::new();
-    while let Some(item) = stream.message().await? {
-        all.push(item);
-    }
-    Ok(Response::new(all))
 }

@@ -330,7 +330,17 @@ fn a_package_upgrades_a_release_and_its_files_are_left_to_the_package_manager() 
 
     lab.sh(1, &format!("tar -C {out} -xf {}", file(".tar.gz")?))?;
     let unpacked = file(".tar.gz")?.trim_end_matches(".tar.gz");
-    lab.ok(&format!("machine upgrade --all --from {unpacked}"))?;
+    lab.sh(1, "mkdir /srv/files && head -c 3000000 /dev/urandom >/srv/files/upload")?;
+    let mounts =
+        "--mount source=data,target=/data --mount type=bind,source=/srv/files,target=/files";
+    lab.ok(&format!("{CREATE} --name db {mounts} busybox sleep 9999"))?;
+    lab.ok(&format!("backup target add disk {}", lab.path("target")))?;
+    let output = lab.ok(&format!("machine upgrade --all --from {unpacked}"))?;
+    for expected in ["Join tokens expire", "The target disk backs up", "/srv/files: 2.8", "data: 4"]
+    {
+        assert!(output.contains(expected), "{expected}");
+    }
+
     let downgrade = format!("machine upgrade --all --from {old}");
     lab.refused(&downgrade, "is older than the installed version")?;
     lab.ok(&format!("{downgrade} --allow-downgrade"))?;

@@ -8,6 +8,7 @@ use wire::swarm::v1::{ImageVolume, ListLocalVolumesRequest, LocalVolume};
 pub use self::same_run::{Gaps, add_to_restore};
 use crate::client::{Client, call};
 use crate::error::Result;
+use crate::list::collect;
 
 /// A volume that only an image declares, inside the mount of another.
 #[derive(Debug)]
@@ -31,17 +32,13 @@ pub async fn of_copy(client: &Client, outer: &str, slot: u64) -> Vec<InnerVolume
     inside_copy(list_volumes(client).await.unwrap_or_default(), outer, slot)
 }
 
-pub(crate) async fn list_volumes(client: &Client) -> Result<Vec<LocalVolume>> {
+/// Lists all volumes of the cluster.
+///
+/// # Errors
+/// Fails if the request fails.
+pub async fn list_volumes(client: &Client) -> Result<Vec<LocalVolume>> {
     let mut volumes = client.volumes();
-    let collect = async {
-        let mut stream = volumes.list(ListLocalVolumesRequest::default()).await?.into_inner();
-        let mut all = Vec::new();
-        while let Some(volume) = stream.message().await? {
-            all.push(volume);
-        }
-        Ok::<_, tonic::Status>(tonic::Response::new(all))
-    };
-    call("list volumes", collect).await
+    call("list volumes", collect(volumes.list(ListLocalVolumesRequest::default()))).await
 }
 
 /// Returns the volumes inside one copy of a volume. Slot 0 stands for its only copy.

@@ -21,6 +21,7 @@ pub mod client;
 pub mod consent;
 pub mod credentials_file;
 pub mod debug;
+pub mod default_backups;
 pub mod endpoint;
 pub mod error;
 pub mod field_source;

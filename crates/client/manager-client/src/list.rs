@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tonic::Streaming;
+use tonic::{Response, Status, Streaming};
 use wire::api::list_tasks_request::Filters;
 use wire::api::{self, Task};
 use wire::swarm::v1::{StreamTasksRequest, StreamTasksResponse};
@@ -12,6 +12,21 @@ use crate::error::{CliError, Result};
 
 /// The maximum number of IDs in a filter.
 const IDS_MAX: usize = 500;
+
+/// Collects a server stream into a single response.
+///
+/// # Errors
+/// Fails if the stream does.
+pub async fn collect<T>(
+    opened: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
+) -> Result<Response<Vec<T>>, Status> {
+    let mut stream = opened.await?.into_inner();
+    let mut all = Vec::new();
+    while let Some(item) = stream.message().await? {
+        all.push(item);
+    }
+    Ok(Response::new(all))
+}
 
 /// Streams the matching tasks to `take`, so that the caller keeps only what it needs. `summary`
 /// omits their specs.

@@ -1,5 +1,7 @@
 //! Serves 0.7.0: the only release from which nodes can be upgraded one at a time.
 
+pub(crate) mod changes;
+
 use manager_client::error::Result;
 use manager_client::previous::{RELEASE, is_supported, is_upgraded, upgrade_hint};
 use manager_client::resolve::Named;

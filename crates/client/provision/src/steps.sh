@@ -550,6 +550,18 @@ step_volumes() {
     say volume "${names%%$'\n'*}"
 }
 
+# Reads volume names and host paths, each followed by a null byte. A size is empty if it is unknown.
+step_sizes() {
+    local path deadline=$((SECONDS + 20))
+    while IFS= read -r -d '' path && ((SECONDS < deadline)); do
+        if [[ $path != /* ]]; then
+            path=$(timeout 10 docker -H unix:///var/run/docker.sock volume inspect \
+                --format '{{.Mountpoint}}' -- "$path" </dev/null 2>/dev/null)
+        fi
+        say size "$(timeout 10 du -sxDB1 -- "$path" 2>/dev/null | head -n 1 | cut -f 1)"
+    done
+}
+
 step_leave() {
     lock
     [ -e $state/cluster ] || return 0

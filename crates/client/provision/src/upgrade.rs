@@ -58,6 +58,11 @@ pub(crate) async fn run(selection: &Selection, args: &UpgradeArgs) -> Result<()>
         work.push((node, machine, steps));
     }
 
+    if !args.allow_downgrade && work.iter().any(|(_, _, steps)| steps.contains(&Step::Restart)) {
+        let sessions = work.iter().map(|(node, machine, _)| (node.id.as_str(), &machine.session));
+        previous::changes::announce(&client, &sessions.collect()).await?;
+    }
+
     for (index, (node, machine, steps)) in work.iter().enumerate() {
         if args.dry_run {
             machine.preview(steps);
