@@ -64,8 +64,9 @@ fn needs_newest_level(object: &Object) -> bool {
         }
         Object::Inventory(inventory) => {
             let mut copies = inventory.replication.copies.values();
-            copies.any(|copy| copy.sequence > 0 || copy.is_restored)
-                || !inventory.unnamed.is_empty()
+            copies.any(|copy| {
+                copy.sequence > 0 || copy.is_restored || copy.is_damaged || copy.usage.rise > 0
+            }) || !inventory.unnamed.is_empty()
                 || !inventory.network_mounts.is_empty()
         }
         _ => false,

@@ -273,6 +273,7 @@ fn only_nodes_that_a_replication_group_names_or_that_report_a_copy_run_wireguard
         is_refused: false,
         sequence: 0,
         is_restored: false,
+        is_damaged: false,
         is_mounted: false,
         finished: <_>::default(),
         differing_bytes: None,

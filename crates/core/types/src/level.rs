@@ -13,6 +13,9 @@ pub const DEFAULT_BACKUPS: u32 = 8;
 /// A replicated volume's copy counts as current only once it has shown that its disk is not older.
 pub const PROVEN_COPIES: u32 = 8;
 
+/// A primary reports that its file system is damaged, and how fast that fills.
+pub const FILE_SYSTEM_REPORTS: u32 = 8;
+
 /// Join tokens expire.
 pub const EXPIRING_TOKENS: u32 = 8;
 

@@ -175,6 +175,7 @@ pub fn report(stored: &GroupSpec, observed: &Observed, error: String) -> CopyRep
         usage: observed.usage,
         sequence: observed.record.sequence,
         is_restored,
+        is_damaged: false,
     }
 }
 

@@ -96,13 +96,13 @@ fn usage(view: &State, group: &ReplicationGroup) -> Usage {
     }
 
     // A report is bounded, so that no arithmetic on it overflows.
-    let Usage { used, needed } = usage.unwrap_or_default();
-    Usage { used: used.min(spec.size), needed: needed.min(2 * SIZE_MAX) }
+    let Usage { used, rise, needed } = usage.unwrap_or_default();
+    Usage { used: used.min(spec.size), rise: rise.min(spec.size), needed: needed.min(2 * SIZE_MAX) }
 }
 
 fn shortage(view: &State, group: &ReplicationGroup) -> Option<Shortage> {
     let spec = &group.spec;
-    let Usage { used, needed } = usage(view, group);
+    let Usage { used, needed, .. } = usage(view, group);
     let least = spec.size + STEP_MIN;
     if !spec.grows() {
         return None;

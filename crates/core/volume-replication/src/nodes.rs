@@ -2,7 +2,7 @@
 
 use cluster_state::{Action, State};
 use types::id::ReplicationGroupId;
-use types::level::PROVEN_COPIES;
+use types::level::{FILE_SYSTEM_REPORTS, PROVEN_COPIES};
 use types::replication::{GroupPhase, NodeReport, Order, ReplicationGroup};
 use types::{Inventory, NodeId, SecretBytes};
 
@@ -58,6 +58,10 @@ fn needs_no_other_copy(view: &State, group: &ReplicationGroup) -> bool {
 pub fn report(view: &State, node: NodeId, mut report: NodeReport) -> Option<Action> {
     report.epoch = view.epoch();
     for (group, copy) in &mut report.copies {
+        if view.feature_level() < FILE_SYSTEM_REPORTS {
+            (copy.is_damaged, copy.usage.rise) = (false, 0);
+        }
+
         if view.feature_level() < PROVEN_COPIES {
             (copy.sequence, copy.is_restored) = (0, false);
         } else if !previous::is_unnumbered(copy) {

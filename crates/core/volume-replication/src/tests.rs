@@ -126,6 +126,7 @@ fn report_copy(world: &mut World, node: u128, fault: impl FnOnce(&mut CopyReport
         is_refused: false,
         sequence: 0,
         is_restored: false,
+        is_damaged: false,
         is_mounted: is_primary,
         finished: spec.volumes.keys().cloned().collect(),
         differing_bytes: None,

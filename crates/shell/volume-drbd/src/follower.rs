@@ -326,7 +326,7 @@ impl Follower {
             guarded: guarded.map(|(name, _)| name.clone()).collect(),
             bound: bound.map(|(name, _)| name.clone()).collect(),
             precopied: facts.imports.precopied.clone(),
-            usage: Usage { used: self.used_bytes, needed: facts.imports.needed_bytes },
+            usage: Usage { used: self.used_bytes, rise: 0, needed: facts.imports.needed_bytes },
             is_busy: self.running.is_some(),
             term: self.term,
         }

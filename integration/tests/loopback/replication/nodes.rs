@@ -156,6 +156,7 @@ fn copy(spec: GroupSpec, node: NodeId, now: &Conditions) -> CopyReport {
         is_refused: false,
         sequence: 0,
         is_restored: false,
+        is_damaged: false,
         is_mounted: is_serving,
         finished: spec.volumes.keys().cloned().collect(),
         differing_bytes: spec.is_verifying.then_some(now.differing_bytes),

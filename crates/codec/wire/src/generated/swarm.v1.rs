@@ -537,6 +537,12 @@ pub struct MirrorCopyReport {
     /// The node has returned with an older disk, on which the sequence number was lower.
     #[prost(bool, tag = "12")]
     pub restored: bool,
+    /// The file system has errors, and has not been repaired yet.
+    #[prost(bool, tag = "13")]
+    pub damaged: bool,
+    /// Roughly how much the use has risen in the last seconds.
+    #[prost(uint64, tag = "14")]
+    pub rise_bytes: u64,
     /// Roughly what is used of a file system that grows with its data.
     #[prost(uint64, tag = "1760")]
     pub used_bytes: u64,

@@ -78,9 +78,10 @@ impl Gen {
             finished: self.texts().into_iter().collect(),
             differing_bytes: self.maybe(Self::number),
             error: self.text(),
-            usage: Usage { used: self.number(), needed: self.number() },
+            usage: Usage { used: self.number(), rise: self.number(), needed: self.number() },
             sequence: self.number(),
             is_restored: self.flip(),
+            is_damaged: self.flip(),
         }
     }
 

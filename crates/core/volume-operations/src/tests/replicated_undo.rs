@@ -37,6 +37,7 @@ pub(super) fn replicated_world(phase: GroupPhase) -> World {
         is_refused: false,
         sequence: 0,
         is_restored: false,
+        is_damaged: false,
         is_mounted: true,
         finished: ["data".to_owned()].into(),
         differing_bytes: None,

@@ -26,7 +26,7 @@ impl Replica {
     }
 
     pub(super) fn usage(&self) -> Usage {
-        Usage { used: self.daemon.used_bytes, needed: self.daemon.needed_bytes }
+        Usage { used: self.daemon.used_bytes, rise: 0, needed: self.daemon.needed_bytes }
     }
 
     /// Measures the file system, and forgets the conversions that have ended.

@@ -77,6 +77,7 @@ fn copy(spec: &GroupSpec, is_primary: bool) -> CopyReport {
         is_refused: false,
         sequence: 0,
         is_restored: false,
+        is_damaged: false,
         is_mounted: is_primary,
         finished: (spec.volumes.keys().filter(|_| is_primary).cloned()).collect(),
         differing_bytes: None,

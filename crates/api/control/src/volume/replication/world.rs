@@ -164,6 +164,7 @@ impl World {
             is_refused: false,
             sequence: 0,
             is_restored: false,
+            is_damaged: false,
             is_mounted: is_primary && !self.is_mount_late,
             finished: finished.cloned().collect(),
             differing_bytes: None,

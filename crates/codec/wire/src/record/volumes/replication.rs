@@ -204,9 +204,11 @@ fn copy((group, copy): (&ReplicationGroupId, &CopyReport)) -> v1::MirrorCopyRepo
         differing_bytes: copy.differing_bytes,
         error: copy.error.clone(),
         used_bytes: copy.usage.used,
+        rise_bytes: copy.usage.rise,
         needed_bytes: copy.usage.needed,
         sequence: copy.sequence,
         restored: copy.is_restored,
+        damaged: copy.is_damaged,
     }
 }
 
@@ -222,9 +224,14 @@ fn read_copy(record: v1::MirrorCopyReport) -> Result<(ReplicationGroupId, CopyRe
         finished: record.finished.into_iter().collect(),
         differing_bytes: record.differing_bytes,
         error: record.error,
-        usage: Usage { used: record.used_bytes, needed: record.needed_bytes },
+        usage: Usage {
+            used: record.used_bytes,
+            rise: record.rise_bytes,
+            needed: record.needed_bytes,
+        },
         sequence: record.sequence,
         is_restored: record.restored,
+        is_damaged: record.damaged,
     };
     Ok((group, copy))
 }

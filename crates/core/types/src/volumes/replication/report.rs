@@ -50,6 +50,8 @@ pub struct CopyReport {
     pub sequence: u64,
     /// Whether the node has returned with an older disk, on which the number was lower.
     pub is_restored: bool,
+    /// Whether the file system has errors, and has not been repaired yet. Only a primary knows that.
+    pub is_damaged: bool,
 }
 
 /// The space that the data of a group takes, in bytes.
@@ -57,6 +59,8 @@ pub struct CopyReport {
 pub struct Usage {
     /// Roughly what is used of the file system, or 0 unless the group grows with its data.
     pub used: u64,
+    /// Roughly how much that has risen in the last seconds.
+    pub rise: u64,
     /// The size that the group needs for the volume that is being converted, or 0.
     pub needed: u64,
 }
