@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use manager_client::field_source::Source;
+use docker_cli::spec::field_source::Source;
 
 use crate::client::Client;
 use crate::error::CliError;

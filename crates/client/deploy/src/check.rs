@@ -2,9 +2,9 @@
 //! leader's rules in the client.
 
 use control::service::check::Checker;
+use docker_cli::spec::field_source::Source;
 use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
-use manager_client::field_source::Source;
 use manager_client::out;
 use manager_client::secret_config::NewEntry;
 use wire::api::{Annotations, NetworkSpec};

@@ -72,7 +72,7 @@ impl File {
         versions.sort_by_key(|(version, entry)| Reverse((is_used(entry), *version)));
         for (_, entry) in versions {
             self.new.name.clone_from(&entry.name);
-            if self.kind.has_value(client, &entry, &self.new).await? {
+            if self.kind.has_value(client, &entry.id, &self.new).await? {
                 self.found = Some(entry);
                 break;
             }

@@ -403,7 +403,7 @@ async fn has_value(client: &Client, name: &str, data: &[u8]) -> Result<Option<bo
         data: data.to_vec(),
         ..<_>::default()
     };
-    Ok(Some(Kind::Secret.has_value(client, &found, &same).await?))
+    Ok(Some(Kind::Secret.has_value(client, &found.id, &same).await?))
 }
 
 /// How a source differs from what was last sent to its volume.

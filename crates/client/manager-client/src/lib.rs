@@ -24,7 +24,6 @@ pub mod debug;
 pub mod default_backups;
 pub mod endpoint;
 pub mod error;
-pub mod field_source;
 pub mod history;
 pub mod https;
 pub mod inner_volumes;

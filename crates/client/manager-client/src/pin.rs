@@ -3,7 +3,7 @@
 //! newer image. Otherwise it is a warning, because the image may exist only on the nodes.
 
 use docker_cli::spec::args::SpecArgs;
-use docker_cli::spec::build::container_mut;
+pub use docker_cli::spec::image::{Pinned, is_pinned};
 use rpc::Refusal;
 use types::naming::STACK_LABEL;
 use wire::api::{Platform, ServiceSpec};
@@ -15,53 +15,6 @@ use wire::swarm::v1::{
 use crate::client::{Client, call};
 use crate::error::{CliError, Result};
 use crate::{out, registry, unknown_tag};
-
-/// An image reference to put into a spec.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Pinned {
-    image: String,
-    /// The image's platforms. `None` keeps those of the spec.
-    platforms: Option<Vec<Platform>>,
-}
-
-impl Pinned {
-    /// Returns the reference unchanged, without a digest.
-    pub fn as_named(image: &str) -> Self {
-        Self { image: image.to_owned(), platforms: Some(Vec::new()) }
-    }
-
-    /// Returns the reference.
-    pub fn reference(&self) -> &str {
-        &self.image
-    }
-
-    /// Replaces the reference with another version of the same image, and keeps the platforms.
-    pub fn set_reference(&mut self, image: String) {
-        self.image = image;
-    }
-
-    /// Returns whether the image is in the cluster's own image store.
-    pub fn is_stored(&self) -> bool {
-        types::image::is_stored(&self.image)
-    }
-
-    /// Sets the image and its platforms in a spec.
-    ///
-    /// # Errors
-    /// Fails if the spec does not describe a container.
-    pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
-        let task = spec.task.get_or_insert_default();
-        container_mut(task)?.image.clone_from(&self.image);
-        match &self.platforms {
-            // Do not create a placement only to hold an empty list, which would change the spec.
-            Some(known) if !known.is_empty() || task.placement.is_some() => {
-                task.placement.get_or_insert_default().platforms.clone_from(known);
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-}
 
 /// An image as a service names it.
 #[derive(Debug, Clone, Copy, Default)]
@@ -116,11 +69,10 @@ pub async fn image(client: &Client, wanted: Wanted<'_>, args: &SpecArgs) -> Resu
 
     // A manager without an engine finds nothing. Keep the current digest then, because nodes that
     // pulled by digest do not have the tag.
-    let kept =
-        is_pinned(before, image).then(|| Pinned { image: before.to_owned(), platforms: None });
+    let kept = is_pinned(before, image).then(|| Pinned::keeping_platforms(before));
     match look_up(client, image, args).await {
         Ok(found) if found.image.is_empty() => Ok(kept.unwrap_or(as_named)),
-        Ok(found) => Ok(Pinned { image: found.image, platforms: Some(found.platforms) }),
+        Ok(found) => Ok(Pinned::new(found.image, found.platforms)),
         Err(why) if why.is(Refusal::NoManager) => Err(why),
         Err(why) if kept.is_some() || wanted.must_pull => Err(CliError::Failed(format!(
             "{why}; nothing was changed\n\
@@ -214,7 +166,7 @@ impl Stored {
         }
 
         Some(Self {
-            pinned: Pinned { image: found.reference, platforms: Some(platforms) },
+            pinned: Pinned::new(found.reference, platforms),
             is_name_exposed: found.is_name_exposed,
             origin,
             released_by: found.released_by,
@@ -226,7 +178,7 @@ impl Stored {
     /// Returns the image for a spec, and tells the user what it is and what it is not.
     pub fn choose(mut self, wanted: Wanted<'_>) -> Pinned {
         let Wanted { image, project, before, .. } = wanted;
-        if self.pinned.image != before {
+        if self.pinned.reference() != before {
             out::note(&match self.followed_project.as_str() {
                 "" => format!("using image {image} from the cluster's store"),
                 builder => format!("using the image {image} that project {builder} has built"),
@@ -298,23 +250,4 @@ async fn look_up(client: &Client, image: &str, args: &SpecArgs) -> Result<Resolv
         ResolveImageRequest { image: image.to_owned(), registry_auth: login.unwrap_or_default() };
     let attempt = format!("look up image {image}");
     call(&attempt, client.images().resolve(request)).await
-}
-
-/// Returns whether `before` is `image` with a digest appended.
-pub fn is_pinned(before: &str, image: &str) -> bool {
-    let name = before.split_once('@').map(|(name, _)| name);
-    name.is_some_and(|name| name == image || name.strip_suffix(":latest") == Some(image))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn is_pinned_compares_names_without_the_digest() {
-        assert!(is_pinned("app:1@sha256:00", "app:1"));
-        assert!(is_pinned("host:5000/app:latest@sha256:00", "host:5000/app"));
-        assert!(!is_pinned("app:1@sha256:00", "app"));
-        assert!(!is_pinned("app:1", "app:1"));
-    }
 }

@@ -198,14 +198,14 @@ impl Kind {
         }
     }
 
-    /// Returns whether `found` has the value of `new`. Managers never return a secret, but they
-    /// check an update's value before its version. An update with version 0 therefore compares the
-    /// values without changing anything.
+    /// Returns whether the object with an ID has the value of `new`. Managers never return a
+    /// secret, but they check an update's value before its version. An update with version 0
+    /// therefore compares the values without changing anything.
     ///
     /// # Errors
     /// Fails if the request fails.
-    pub async fn has_value(self, client: &Client, found: &Entry, new: &NewEntry) -> Result<bool> {
-        match self.update(client, &found.id, Some(api::Version { index: 0 }), new).await {
+    pub async fn has_value(self, client: &Client, id: &str, new: &NewEntry) -> Result<bool> {
+        match self.update(client, id, Some(api::Version { index: 0 }), new).await {
             Err(error) if error.is(Refusal::Immutable) => Ok(false),
             Err(error) if !error.is(Refusal::Outdated) => Err(error),
             _ => Ok(true),

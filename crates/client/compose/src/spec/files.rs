@@ -28,7 +28,8 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    pub(super) fn name(self) -> &'static str {
+    /// Returns `secret` or `config`.
+    pub fn name(self) -> &'static str {
         match self {
             Self::Secret => "secret",
             Self::Config => "config",

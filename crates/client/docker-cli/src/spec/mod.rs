@@ -5,6 +5,8 @@ pub mod build;
 pub mod container;
 pub mod edit;
 pub mod error;
+pub mod field_source;
+pub mod image;
 pub mod mode;
 pub mod options;
 pub mod routes;
