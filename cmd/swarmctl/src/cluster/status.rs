@@ -31,7 +31,7 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
         super::encryption::warn(&super::encryption::status(client).await.unwrap_or_default());
         crate::node::problems::warn_of_impaired(&status.impaired_nodes);
         crate::node::problems::warn_of_disks(&status.nodes_with_full_disk);
-        crate::volume::warn::print_cluster_problems(client, pins_volumes(&status)).await;
+        crate::volume::warn::print_cluster_problems(client).await;
         crate::volume::backup::show::warn(&crate::volume::backup::show::health(client).await);
         crate::ingress::warn(client).await;
         crate::image::newer::note(client).await;
@@ -41,10 +41,6 @@ pub(crate) async fn run(client: &Client, args: &StatusArgs) -> Result<()> {
 
 pub(crate) async fn fetch(client: &Client) -> Result<StatusResponse> {
     call("ask for the status", client.cluster().status(StatusRequest {})).await
-}
-
-fn pins_volumes(s: &StatusResponse) -> bool {
-    s.volume_policy() == wire::swarm::v1::VolumePolicy::Pin
 }
 
 fn text(status: &StatusResponse) -> String {
@@ -258,7 +254,6 @@ fn value(status: &StatusResponse) -> Value {
         "AppliedIndex": status.applied_index,
         "FeatureLevel": status.feature_level,
         "FeatureLevelWaitsFor": status.feature_level_waits_for,
-        "VolumePolicy": if pins_volumes(status) { "pin" } else { "warn" },
         "RemoveDownNodesAfterSeconds": status.remove_down_nodes_after_secs,
         "KeepRemovedSeconds": status.keep_removed_secs,
         "TablesDifferSince": Some(status.tables_differ_since).filter(|version| *version > 0),

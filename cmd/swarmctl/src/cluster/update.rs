@@ -12,7 +12,6 @@ use types::user_port::{self, UserPort};
 use wire::api::{self, ClusterSpec};
 use wire::swarm::v1::{
     SetImagePolicyRequest, SetKeepRemovedRequest, SetNodeRemovalRequest, SetRebootWindowRequest,
-    SetVolumePolicyRequest, VolumePolicy,
 };
 
 use super::unlock_key_change::{KeyChange, KeyChangeReason};
@@ -81,10 +80,6 @@ pub(crate) struct UpdateArgs {
     /// Whether the leader asks the registries once a day which tags have newer images
     #[arg(long, value_name = "SWITCH", value_parser = ["on", "off"])]
     check_images: Option<String>,
-    /// What a task does when the node of its volume is unavailable: "pin" waits for the node,
-    /// "warn" starts elsewhere without the data
-    #[arg(long, value_name = "POLICY", value_parser = ["pin", "warn"])]
-    volumes: Option<String>,
     /// Keep a copy of each service's registry image on the managers, for registry outages
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     keep_images: Option<bool>,
@@ -133,8 +128,7 @@ async fn apply(client: &Client, args: &UpdateArgs) -> Result<()> {
     if let Some(LevelPolicy::UpTo(level)) = args.feature_level {
         check_level(client, level).await?;
     }
-    let has_new_policy = set_volume_policy(client, args).await?;
-    let mut has_new_policy = set_image_policy(client, args).await? || has_new_policy;
+    let mut has_new_policy = set_image_policy(client, args).await?;
     has_new_policy |= set_node_removal(client, args).await?;
     has_new_policy |= set_keep_removed(client, args).await?;
     if let Some(value) = &args.encrypt_traffic {
@@ -150,19 +144,6 @@ async fn apply(client: &Client, args: &UpdateArgs) -> Result<()> {
     }
     let key = KeyChange::begin(client, KeyChangeReason::Autolock, &autolock::instructions).await?;
     out::print(key.finish(client, update(&key).await, &autolock::instructions).await?)
-}
-
-/// Sets the volume policy if the flags name one. Returns whether it changed.
-async fn set_volume_policy(client: &Client, args: &UpdateArgs) -> Result<bool> {
-    let policy = match args.volumes.as_deref() {
-        None => return Ok(false),
-        Some("pin") => VolumePolicy::Pin,
-        Some(_) => VolumePolicy::Warn,
-    };
-    let before = super::status::fetch(client).await?.volume_policy();
-    let request = SetVolumePolicyRequest { policy: policy.into() };
-    call("set the volume policy", client.volumes().set_policy(request)).await?;
-    Ok(before != policy)
 }
 
 /// Applies `--reboot-window` if it was given. Returns whether the setting changed.

@@ -57,8 +57,8 @@ pub(super) fn replaced_volume(name: &str) -> Option<&str> {
 
 /// Whether tasks use this copy, or wait for it.
 pub(super) fn is_in_use(location: &pb::VolumeLocation) -> bool {
-    use Status::{Missing, Pinned, Primary, Unprotected};
-    matches!(location.status(), Pinned | Primary | Unprotected | Missing)
+    use Status::{Missing, Pinned, Primary};
+    matches!(location.status(), Pinned | Primary | Missing)
 }
 
 impl Inventory {

@@ -97,10 +97,10 @@ pub(crate) async fn evacuate(client: &Client, node_ids: &[String]) -> Result<()>
     loop {
         let all = super::list(client, ListLocalVolumesRequest::default()).await?;
         let next = all.iter().find_map(|volume| {
-            let mut there = volume.locations.iter().filter(|at| {
-                let is_pinned = matches!(at.status(), Status::Pinned | Status::Unprotected);
-                is_pinned && node_ids.contains(&at.node_id)
-            });
+            let mut there = volume
+                .locations
+                .iter()
+                .filter(|at| at.status() == Status::Pinned && node_ids.contains(&at.node_id));
             there.find_map(|at| Some(request(&volume.name, *at.slots.first()?)))
         });
         let Some(mut request) = next else {

@@ -16,8 +16,6 @@ const PROBLEMS_MAX: usize = 10;
 /// to their output must not hang without one.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
-const TURN_ON: &str = "hint: turn pinning on with `swarmctl cluster update --volumes pin`";
-
 /// Lists the volumes. Returns an empty list if the request times out or fails.
 pub(super) async fn list(client: &Client, problems_only: bool) -> Vec<LocalVolume> {
     let request = ListLocalVolumesRequest { problems_only, ..<_>::default() };
@@ -25,7 +23,7 @@ pub(super) async fn list(client: &Client, problems_only: bool) -> Vec<LocalVolum
     listed.ok().and_then(Result::ok).unwrap_or_default()
 }
 
-/// Prints the problems of these volumes, and says if any of them should be pinned and is not.
+/// Prints the problems of these volumes.
 pub(super) fn print_problems(volumes: &[LocalVolume]) {
     let mut problems = volumes.iter().flat_map(|volume| &volume.problems);
     for problem in problems.by_ref().take(PROBLEMS_MAX) {
@@ -36,35 +34,21 @@ pub(super) fn print_problems(volumes: &[LocalVolume]) {
     if more > 0 {
         out::note(&format!("warning: volumes have {more} more problems"));
     }
-
-    let mut locations = volumes.iter().flat_map(|volume| &volume.locations);
-    if locations.any(|location| location.status() == Status::Unprotected) {
-        out::note("warning: volume pinning is off, so a task can fail over to an empty volume");
-        out::note(TURN_ON);
-    }
 }
 
 /// Prints the problems of all volumes.
-pub(crate) async fn print_cluster_problems(client: &Client, is_pinning: bool) {
-    // Without pinning, volumes that have no problem are needed too, to find the unprotected ones.
-    let problems_only = is_pinning;
-    print_problems(&list(client, problems_only).await);
+pub(crate) async fn print_cluster_problems(client: &Client) {
+    print_problems(&list(client, true).await);
 }
 
-/// Warns about tasks that a drain of these nodes would stop or separate from their volumes.
+/// Warns about tasks that a drain of these nodes would stop.
 pub(crate) async fn before_drain(client: &Client, node_ids: &[String]) {
-    let mut is_unprotected = false;
     for volume in list(client, false).await {
         for location in &volume.locations {
             if node_ids.contains(&location.node_id) {
                 warn_about_drained_copy(&volume, location, node_ids);
-                is_unprotected |=
-                    location.status() == Status::Unprotected && !location.tasks.is_empty();
             }
         }
-    }
-    if is_unprotected {
-        out::note(TURN_ON);
     }
 }
 
@@ -87,14 +71,6 @@ fn warn_about_drained_copy(
             for task in &location.tasks {
                 out::note(&format!(
                     "warning: task {task} will stop and wait for node {node}, which holds volume \
-                     {name:?}"
-                ));
-            }
-        }
-        Status::Unprotected => {
-            for task in &location.tasks {
-                out::note(&format!(
-                    "warning: task {task} will leave node {node} without the data of volume \
                      {name:?}"
                 ));
             }

@@ -23,9 +23,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Key, Kind, State};
-use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX, VolumePolicy, is_volume_name};
+use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX, is_volume_name};
 use types::task::Eviction;
-use types::{Claim, ClaimId, Cluster, Entropy, Inventory, Meta, NodeId, Task, TaskState};
+use types::{Claim, ClaimId, Entropy, Inventory, Meta, NodeId, Task, TaskState};
 use volume_claims::FIRST_COPY;
 use wire::swarm::v1 as pb;
 
@@ -56,36 +56,11 @@ fn refuse<T>(cause: &str, hint: &str) -> Result<T> {
     Err(ControlError::Precondition(format!("{cause}\nhint: {hint}")))
 }
 
-/// Turns pinning on or off.
-pub fn set_policy(draft: &mut Draft, policy: VolumePolicy) -> Result<()> {
-    let state = draft.state();
-    let cluster =
-        state.cluster().ok_or_else(|| ControlError::not_found(Kind::Cluster, "default"))?;
-    if cluster.volume_policy == policy {
-        return Ok(());
-    }
-
-    if policy == VolumePolicy::Warn
-        && state.replication_groups().iter().any(|group| !group.spec.volumes.is_empty())
-    {
-        return refuse(
-            "replicated volumes need volume pinning",
-            "set x-replicated: false for them first",
-        );
-    }
-    if policy == VolumePolicy::Warn && !members::Set::all(state).is_empty() {
-        return refuse("the members of a set need volume pinning", "remove x-members first");
-    }
-    if policy == VolumePolicy::Pin
-        && let Some(problem) = problems::first_divergence(state)
-    {
-        // A task runs on a node other than the one that its volume is claimed on. With pinning, its
-        // next restart would switch it to a different copy of the data.
-        return refuse(&problem.message, &problem.hint);
-    }
-
-    let cluster = Cluster { volume_policy: policy, ..Cluster::clone(cluster) };
-    crud::run(draft, Action::Update(cluster.into()))
+/// Returns the directories at which some node has mounted a network file system.
+pub fn network_mounts(state: &State) -> Vec<String> {
+    let mounts: BTreeSet<_> =
+        state.inventories().iter().flat_map(|inventory| &inventory.network_mounts).collect();
+    mounts.into_iter().cloned().collect()
 }
 
 /// Replaces the inventory of a node, unless it is unchanged.
@@ -118,6 +93,12 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         .filter(|path| is_storable && path.len() <= VOLUME_NAME_BYTES_MAX)
         .take(INVENTORY_NAMES_MAX)
         .collect();
+    let found = request.found_paths.into_iter().map(|path| (path, true));
+    let missing = request.missing_paths.into_iter().map(|path| (path, false));
+    let paths = (found.chain(missing))
+        .filter(|(path, _)| is_storable && path.len() <= VOLUME_NAME_BYTES_MAX)
+        .take(INVENTORY_NAMES_MAX)
+        .collect();
 
     let stored = state.inventories().get(node);
     let inventory = Inventory {
@@ -127,6 +108,7 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         empty,
         unnamed,
         network_mounts,
+        paths,
         shared: request.shared.into_iter().collect(),
         is_disk_full: request.disk_full,
         generations: generations::from_report(

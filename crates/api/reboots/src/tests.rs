@@ -10,7 +10,6 @@ use leadership::stages::{self, Stage};
 use monitoring::problems;
 use monitoring::problems::Managers;
 use test_cluster::{Leader, TestCluster};
-use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
 use types::node::{NodeDescription, OWN_AGENT_LABEL};
 use types::reboot::{Report, Run, Step, Turn};
@@ -62,7 +61,6 @@ impl World {
         let mut cluster = TestCluster::new(1, NOW, |state, now| Stages(stages::create(state, now)));
         let object = Cluster {
             feature_level: types::level::NEWEST,
-            volume_policy: VolumePolicy::Pin,
             ..test_cluster::cluster_object(ClusterId::MIN)
         };
         cluster.act(Action::Create(object.into())).unwrap();
@@ -287,17 +285,14 @@ fn a_service_that_fits_nowhere_else_needs_the_flag() {
 
 #[test]
 fn no_flag_moves_a_task_away_from_unpinned_data() {
-    for (kind, source) in [(MountKind::Bind, "/srv/db"), (MountKind::Volume, "data")] {
-        let mut world = World::new();
-        world.change_cluster(|cluster| cluster.volume_policy = VolumePolicy::Warn);
-        world.deploy("db", |spec| mount(spec, kind, source));
+    // No task waits for a directory of logs.
+    let mut world = World::new();
+    world.deploy("db", |spec| mount(spec, MountKind::Bind, "/srv/logs"));
 
-        world.start_with(&[1], |request| {
-            request.options.get_or_insert_default().allows_downtime = true
-        });
-        assert!(world.finish().is_empty());
-        assert!(world.run().finished[0].skipped.contains("would move without its data"));
-    }
+    world
+        .start_with(&[1], |request| request.options.get_or_insert_default().allows_downtime = true);
+    assert!(world.finish().is_empty());
+    assert!(world.run().finished[0].skipped.contains("would move without its data"));
 }
 
 #[test]

@@ -160,9 +160,6 @@ fn new_preview(
              with `swarmctl stack grant {name} --preview-data`"
         ));
     }
-    if request.with_data && !state.pins_volumes() {
-        return refuse("a preview with data needs volume pinning, or it could start empty".into());
-    }
 
     Ok(Preview {
         parent: name.to_owned(),

@@ -11,7 +11,7 @@ use cluster_state::{Action, Commit, Record, State};
 use leadership::stages::{self, Stage};
 use test_cluster::{Leader, TestCluster};
 use types::backup::{CHECKS_OFF, Retention, Snapshot};
-use types::claim::{COPIES_LABEL, VolumePolicy};
+use types::claim::COPIES_LABEL;
 use types::container::{Mount, MountKind, VolumeOptions};
 use types::naming::STACK_LABEL;
 use types::node::{NodeDescription, OWN_AGENT_LABEL};
@@ -101,7 +101,6 @@ impl World {
         let mut cluster = TestCluster::new(1, NOW, |state, now| Stages(stages::create(state, now)));
         let object = Cluster {
             feature_level: types::level::NEWEST,
-            volume_policy: VolumePolicy::Pin,
             ..test_cluster::cluster_object(ClusterId::MIN)
         };
         cluster.act(Action::Create(object.into())).unwrap();

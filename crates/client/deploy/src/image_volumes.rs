@@ -252,7 +252,7 @@ fn describe_risk(
         );
     }
 
-    let is_awaited = !has_replicas || details.is_protected || volume.has_peers;
+    let is_awaited = !has_replicas || details.is_protected;
     (!is_awaited && !host_path::is_disposable(&details.path)).then_some(
         "a replica whose node is lost starts elsewhere without that data\nhint: to make it wait \
          for its node, add the path to the service's volumes",

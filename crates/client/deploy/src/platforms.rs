@@ -25,7 +25,7 @@ const REQUIRED: &[Status] = &[Status::Pinned, Status::Primary, Status::Standby];
 
 /// The copies that tasks use if they can, the most binding kind first.
 const PREFERRED: [&[Status]; 3] =
-    [REQUIRED, &[Status::Preferred, Status::Unprotected, Status::Current], &[Status::Unclaimed]];
+    [REQUIRED, &[Status::Preferred, Status::Current], &[Status::Unclaimed]];
 
 /// The nodes of a cluster that have reported a platform, and their volumes.
 #[derive(Debug)]

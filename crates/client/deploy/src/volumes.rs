@@ -3,7 +3,7 @@
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use wire::swarm::v1::volume_location::Status;
-use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, VolumeLocation};
+use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, StatusRequest, VolumeLocation};
 
 /// The volumes of a cluster.
 #[derive(Debug, Default)]
@@ -40,7 +40,8 @@ impl Volumes {
     }
 }
 
-/// Tells a project which volumes the cluster knows, and how they were used.
+/// Tells a project which volumes the cluster knows, how they were used, and where its nodes have
+/// network storage.
 ///
 /// # Errors
 /// If the request fails.
@@ -50,5 +51,8 @@ pub async fn learn_volumes(client: &Client, project: &mut compose::Project) -> R
 
     let writers = volumes.into_iter().flat_map(|volume| volume.former_writers);
     project.set_former_writers(writers.map(Into::into).collect());
+
+    let status = call("ask for the status", client.cluster().status(StatusRequest {})).await?;
+    project.set_network_mounts(status.network_mounts);
     Ok(())
 }

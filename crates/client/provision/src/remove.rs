@@ -319,7 +319,7 @@ fn is_only_copy(volume: &LocalVolume, node: &str, leaving: &[String]) -> bool {
         Status::Unclaimed | Status::Preferred | Status::Superseded => {
             !volume.locations.iter().any(stays)
         }
-        Status::Pinned | Status::Current | Status::Unprotected | Status::Unspecified => true,
+        Status::Pinned | Status::Current | Status::Unspecified => true,
     })
 }
 
@@ -329,11 +329,10 @@ mod tests {
 
     #[test]
     fn detects_when_a_node_holds_the_only_copy_of_a_volume() {
-        use Status::{Missing, Pinned, Preferred, Shared, Unclaimed, Unprotected};
-        let cases: [(&[(&str, Status)], bool); 10] = [
+        use Status::{Missing, Pinned, Preferred, Shared, Unclaimed};
+        let cases: [(&[(&str, Status)], bool); 9] = [
             (&[("a", Unclaimed)], true),
             (&[("a", Pinned), ("c", Unclaimed)], true),
-            (&[("a", Unprotected), ("c", Unclaimed)], true),
             (&[("a", Preferred), ("b", Preferred)], true),
             (&[("a", Unclaimed), ("c", Missing)], true),
             (&[("a", Unclaimed), ("down", Pinned)], true),

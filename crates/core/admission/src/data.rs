@@ -3,7 +3,9 @@
 use cluster_state::{Record, State};
 use types::container::{Mount, MountKind};
 use types::{ServiceSpec, image_volume};
-use volume_claims::continuity::{holds_data, is_same_data, mount_at, mounts_data, mounts_of};
+use volume_claims::continuity::{
+    holds_data, is_same_data, mount_at, mounts_data, mounts_of, node_path,
+};
 use volume_claims::{ImageData, default_backups};
 
 use super::{Data, Effect, Protection, ServiceChange};
@@ -48,6 +50,7 @@ pub(super) fn unprotected(after: &State, change: &ServiceChange<'_>) -> Vec<Effe
             let is_kept = remaining.iter().any(|other| protection.covers(other));
             let has_ended = match protection {
                 Protection::Backups => !is_kept && loses_backups(after, mount, &remaining),
+                Protection::Pinning if waits_by_default(change, &remaining) => false,
                 // Data that nobody mounts needs no rules for its tasks.
                 _ => !is_kept && protection.covers(mount) && !remaining.is_empty(),
             };
@@ -58,6 +61,12 @@ pub(super) fn unprotected(after: &State, change: &ServiceChange<'_>) -> Vec<Effe
     }
 
     effects
+}
+
+/// Whether one of the `remaining` mounts is a host path that tasks wait for without a label.
+fn waits_by_default(change: &ServiceChange<'_>, remaining: &[&Mount]) -> bool {
+    change.new.is_some_and(|spec| !spec.mode.is_global())
+        && remaining.iter().any(|mount| node_path(mount).is_some() && !mount.has_chosen_placement())
 }
 
 /// Whether the data of a mount had backups, and gets none through the `remaining` mounts, which ask
@@ -74,7 +83,13 @@ fn loses_backups(after: &State, mount: &Mount, remaining: &[&Mount]) -> bool {
     if Protection::Backups.covers(mount) {
         return is_declined || !remaining.iter().any(|other| takes_default(other));
     }
-    is_declined && takes_default(mount) && after.claims_of(&mount.source).next().is_some()
+
+    // No backup covers a plain bind mount.
+    let becomes_bind =
+        !remaining.is_empty() && remaining.iter().all(|other| other.kind == MountKind::Bind);
+    (is_declined || becomes_bind)
+        && takes_default(mount)
+        && after.claims_of(&mount.source).next().is_some()
 }
 
 /// Returns the image volumes with files that stay in use, but are no longer backed up.

@@ -68,6 +68,7 @@ fn needs_newest_level(object: &Object) -> bool {
                 copy.sequence > 0 || copy.is_restored || copy.is_damaged || copy.usage.rise > 0
             }) || !inventory.unnamed.is_empty()
                 || !inventory.network_mounts.is_empty()
+                || !inventory.paths.is_empty()
         }
         _ => false,
     }

@@ -91,7 +91,7 @@ fn find(service_view: &ServiceView<'_>) -> Vec<Away> {
     let spec = &service_view.service.spec;
     let has_data = volume_claims::has_claims(spec) || volume_claims::has_image_volumes(view, spec);
     let has_replicas = matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. });
-    if !has_data || !has_replicas || !view.pins_volumes() {
+    if !has_data || !has_replicas {
         return Vec::new();
     }
 

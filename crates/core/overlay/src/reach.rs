@@ -263,7 +263,6 @@ pub(crate) fn data_nodes_of_task(view: &State, task: &Task) -> Vec<NodeId> {
     for used in volume_claims::uses(view, task) {
         if let Some(claim) = used.claim(view)
             && used.waits
-            && view.pins_volumes()
         {
             nodes.push(claim.node);
             let group = view.replication_group_of(&used.volume);

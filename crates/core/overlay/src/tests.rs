@@ -261,6 +261,7 @@ fn only_nodes_that_a_replication_group_names_or_that_report_a_copy_run_wireguard
         empty: std::collections::BTreeSet::new(),
         unnamed: std::collections::BTreeSet::new(),
         network_mounts: std::collections::BTreeSet::new(),
+        paths: std::collections::BTreeMap::new(),
         is_disk_full: false,
         generations: <_>::default(),
         replication: <_>::default(),

@@ -198,7 +198,7 @@ pub const TABLE: &[Row] = rows! {
     "swarm.v1.Volumes" {
         VIEWERS Read: List ListRemoved;
         DEPLOYERS Leader: Release Undelete;
-        OPERATORS Leader: Pin SetPolicy SetKeepRemoved;
+        OPERATORS Leader: Pin SetKeepRemoved;
         // A node reports only its own volumes: the service takes the node from the certificate.
         MEMBERS Leader: Report CheckStart ReportDeletion ReportSpare;
     }

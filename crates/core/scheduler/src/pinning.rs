@@ -1,7 +1,7 @@
 //! The nodes that a task's volumes pin it to, and the related pending reasons.
 
 use cluster_state::State;
-use types::{Availability, NodeId, NodeState, Task};
+use types::{NodeId, Task};
 use volume_claims::{Binding, Group, RequiredNodes, VolumeConflict, VolumeUse};
 
 use crate::filter::Filter;
@@ -28,7 +28,6 @@ pub fn binding(view: &State, task: &Task) -> Result<Binding, VolumeConflict> {
         let mut narrowed = binding.clone();
         if crate::groups::restrict(view, task, &group, &mut narrowed).is_ok()
             && narrowed.common.as_ref().is_none_or(|nodes| !nodes.is_empty())
-            && (view.pins_volumes() || is_within_reach(view, &narrowed))
         {
             binding = narrowed;
         }
@@ -44,27 +43,12 @@ pub(crate) fn missing_on(
     volumes: &[VolumeUse<'_>],
     node: NodeId,
 ) -> Option<RequiredNodes> {
-    if !view.pins_volumes() {
-        return None;
-    }
-
     let claim = volumes
         .iter()
         .filter(|volume| volume.waits)
         .filter_map(|volume| volume.claim(view))
         .find(|claim| claim.node != node)?;
     Some(RequiredNodes { volume: claim.volume.clone(), nodes: [claim.node].into() })
-}
-
-/// Whether a task with this binding need not wait for a node that is down or closed.
-fn is_within_reach(view: &State, binding: &Binding) -> bool {
-    binding.required.as_ref().is_none_or(|required| {
-        let mut nodes = required.nodes.iter().filter_map(|id| view.nodes().get(*id));
-        nodes.any(|node| {
-            node.status.state != NodeState::Down
-                && node.effective_availability() == Availability::Active
-        })
-    })
 }
 
 /// Formats the pending reason of a task whose volumes conflict.

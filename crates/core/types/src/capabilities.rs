@@ -92,6 +92,8 @@ table! {
         Undelete => (FEATURE, "undelete"),
         /// It treats host paths as volumes.
         HostPaths => (FEATURE, "host-path"),
+        /// It reports whether it has the host paths that the leader asks about.
+        PathReports => (FEATURE, "path-reports"),
         /// It supports run options.
         RunOptions => (FEATURE, "run-options"),
         /// It isolates the tasks of [copies](crate::copies), and deletes their volumes.
@@ -288,6 +290,7 @@ mod tests {
         (Capability::LocalSnapshots, "Feature", "local-snapshots"),
         (Capability::Undelete, "Feature", "undelete"),
         (Capability::HostPaths, "Feature", "host-path"),
+        (Capability::PathReports, "Feature", "path-reports"),
         (Capability::RunOptions, "Feature", "run-options"),
         (Capability::StackCopies, "Feature", "stack-copies"),
         (Capability::KernelWireGuard, "Feature", "kernel-wireguard"),

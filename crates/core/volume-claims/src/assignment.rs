@@ -23,8 +23,8 @@ pub fn claim_step(
 ) -> Step {
     let mut step = Step::default();
 
-    // Guard the cluster, whose volume policy decides whether claims move, and the service, whose
-    // replica count decides which claims the task needs.
+    // The cluster's feature level and the service's replica count decide which claims the task
+    // needs.
     let version = view.cluster().map(|cluster| cluster.meta.version);
     step.guards.extend(version.map(|version| Guard::Cluster { version }));
     let service = task.service_id.and_then(|id| view.services().get(id));
@@ -65,14 +65,10 @@ fn after_assignment(
         return next;
     }
 
-    debug_assert!(
-        !(used.waits && view.pins_volumes()),
-        "a pinned task is assigned to the node of its claim"
-    );
+    debug_assert!(!used.waits, "a pinned task is assigned to the node of its claim");
 
     // A task that only prefers its copy takes the claim along, unless somebody else relies on it.
-    let only_prefers = !used.waits && !used.is_image();
-    if (claim.pinned && only_prefers) || serves_another_service(view, task, claim) {
+    if (claim.pinned && !used.is_image()) || serves_another_service(view, task, claim) {
         return next;
     }
 
@@ -87,7 +83,7 @@ fn after_assignment(
     Claim {
         node,
         created: false,
-        pinned: used.waits,
+        pinned: false,
         generation: next_generation(view, claim, Data::Other),
         writers: Vec::new(),
         abandoned: Vec::new(),

@@ -173,24 +173,18 @@ pub fn binding(
         let claimed_node = used.claim(view).map(|claim| claim.node);
         binding.preferred.extend(claimed_node);
 
-        let is_pinned = view.pins_volumes() && used.waits;
         let nodes = match claimed_node {
-            Some(node) if is_pinned => [node].into(),
+            Some(node) if used.waits => [node].into(),
             _ => candidate_copies(view, used, claimed_node.is_some(), is_allowed),
         };
 
-        let is_required =
-            (is_pinned && !nodes.is_empty()) || (view.pins_volumes() && used.is_external);
-        if is_required {
-            if is_pinned && used.is_sole && claimed_node.is_none() {
+        if (used.waits && !nodes.is_empty()) || used.is_external {
+            if used.waits && used.is_sole && claimed_node.is_none() {
                 unclaimed_sole_volume = Some(used.volume.clone());
             }
             binding.require(&used.volume, nodes)?;
         } else {
             binding.preferred.extend(crate::image::failover_nodes(view, used));
-            if used.waits {
-                binding.preferred.extend(nodes);
-            }
         }
     }
 

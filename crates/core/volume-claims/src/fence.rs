@@ -14,7 +14,7 @@ use crate::{servers, sole_writer};
 /// Whether the task waits for this volume, and the volume is pinned to the task's node.
 fn is_pinned_here(view: &State, task: &Task, used: &VolumeUse<'_>) -> bool {
     let claimed = used.claim(view).map(|claim| claim.node);
-    view.pins_volumes() && used.waits && claimed.is_some() && claimed == task.node_id
+    used.waits && claimed.is_some() && claimed == task.node_id
 }
 
 /// Returns a volume that pins a task to its current node.
@@ -87,7 +87,7 @@ fn removed_writer<'a>(view: &'a State, task: &Task) -> Option<&'a Task> {
 /// The sources of a task's mounts whose volumes its node must not create.
 pub fn must_exist<'a>(view: &State, task: &'a Task) -> Vec<&'a str> {
     let mut named = named_volumes(&task.service_spec).peekable();
-    if named.peek().is_none() || !view.pins_volumes() {
+    if named.peek().is_none() {
         return Vec::new();
     }
 

@@ -159,7 +159,7 @@ pub fn start_obstacle(
         Some(record) if is_superseded_by(claim, record) => Obstacle::Superseded(record.holder),
         _ => obstacle(view, claim)?,
     };
-    if is_protected(view, claim) {
+    if claim.pinned {
         return Some(found);
     }
 
@@ -232,11 +232,6 @@ fn describes_claimed_copy(claim: &Claim, record: &CopyRecord) -> bool {
     record.is_current && record.generation == claim.generation.number && record.holder == claim.node
 }
 
-/// Whether the tasks of a claim never start without its data.
-fn is_protected(view: &State, claim: &Claim) -> bool {
-    claim.pinned && view.pins_volumes()
-}
-
 /// Whether a record of the claim's own node says that its copy was superseded later.
 fn is_superseded_by(claim: &Claim, record: &CopyRecord) -> bool {
     record.generation > claim.generation.number && !record.is_current
@@ -297,7 +292,7 @@ fn awaited_node(view: &State, claim: &Claim) -> Option<NodeId> {
     let was_in_use = view.inventories().get(claim.node).is_some_and(|inventory| {
         !is_stale(view, inventory) && inventory.generations.in_use.contains(&claim.volume)
     });
-    let awaits_lost_nodes = claim.generation.number > 0 && is_protected(view, claim) && !was_in_use;
+    let awaits_lost_nodes = claim.generation.number > 0 && claim.pinned && !was_in_use;
 
     view.inventories()
         .iter()

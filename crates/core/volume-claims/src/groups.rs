@@ -186,7 +186,7 @@ impl Group {
     /// The group of a task that mounts a single copy, while none of the task's volumes is claimed.
     /// After that, the claim alone decides, so running services never pay for groups.
     pub fn undecided(view: &State, task: &Task) -> Option<Self> {
-        if !view.pins_volumes() || !has_single_copy(&task.service_spec) {
+        if !has_single_copy(&task.service_spec) {
             return None;
         }
 

@@ -3,8 +3,7 @@
 //! Such a volume is claimed once its node reports it. When a task has written to it, the task waits
 //! for that node, like a task with a pinned volume. Temporary files, caches and logs do not count.
 //! One of several replicas gives up a lost node: it starts elsewhere without the data, and the
-//! claim follows it. Even a replica keeps waiting for files that are protected (see [`ImageData`]),
-//! or that its [`peers`] may copy from.
+//! claim follows it. Even a replica keeps waiting for files that are protected (see [`ImageData`]).
 
 use cluster_state::{Action, Guard, State, Step};
 use types::container::{Mount, MountKind};
@@ -18,7 +17,6 @@ use crate::copies::FIRST_COPY;
 use crate::image_data::{ImageData, asks_for_replication};
 use crate::keeper::had_container;
 use crate::mounts::{VolumeUse, follows_data};
-use crate::peers;
 use crate::unpinned::last_run;
 
 /// Stands for the mount of an image volume, which no spec has.
@@ -151,9 +149,7 @@ pub fn is_awaited(view: &State, claim: &Claim) -> bool {
         return false;
     };
     let has_replicas = matches!(data.spec.mode, ServiceMode::Replicated { replicas: 2.. });
-    data.is_protected()
-        || (has_lasting_files(view, claim)
-            && (!has_replicas || peers::may_copy_from(view, &claim.volume)))
+    data.is_protected() || (has_lasting_files(view, claim) && !has_replicas)
 }
 
 /// Whether a task may have written to an image volume that is not meant for temporary files, caches

@@ -28,7 +28,7 @@ pub struct VolumeUse<'a> {
     pub is_per_slot: bool,
     /// Whether the service has only one copy of the volume.
     pub is_sole: bool,
-    /// Whether the task waits for the claimed node when pinning is on.
+    /// Whether the task waits for the claimed node.
     pub waits: bool,
     /// Whether only nodes that already have the volume may run the task.
     pub is_external: bool,

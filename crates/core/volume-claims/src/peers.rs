@@ -1,15 +1,14 @@
 //! Recognizes services that may copy each other's data, although no key says so.
 //!
 //! Services of one stack are *peers* if they have the same image and one of them names another, as
-//! in `redis-server --replicaof redis1`. A peer that started empty could make the others discard
-//! their data, so it waits for the volumes of its image. The scheduler also spreads peers over the
-//! nodes. See `design/decisions/0366-infer-peers-from-image-and-names.md`.
+//! in `redis-server --replicaof redis1`. The scheduler spreads peers over the nodes.
+//! See `design/decisions/0366-infer-peers-from-image-and-names.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use types::naming::STACK_LABEL;
-use types::{Service, ServiceId, ServiceMode, ServiceSpec, image_volume};
+use types::{Service, ServiceId, ServiceMode, ServiceSpec};
 
 use crate::upgrades::{image_of, is_same_repository};
 
@@ -32,13 +31,6 @@ pub fn of<'a>(view: &'a State, spec: &ServiceSpec) -> Vec<&'a Service> {
     }
     services.retain(|service| !is_itself(service));
     services
-}
-
-/// Returns whether a volume is an image volume of a service that has peers.
-pub fn may_copy_from(view: &State, volume: &str) -> bool {
-    image_volume::parse(volume)
-        .and_then(|name| view.services().by_name(name.service).next())
-        .is_some_and(|service| !of(view, &service.spec).is_empty())
 }
 
 /// Returns the replicated services of a spec's stack that have its image. The tags may differ,

@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 
 use cluster_state::Action;
 use test_state::{World, node_id as node};
-use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
 use types::{
     Annotations, NodeId, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskState, Timestamp,
@@ -65,7 +64,7 @@ fn spec(name: &str, replicas: u64, mounts: &[&str]) -> ServiceSpec {
     spec
 }
 
-/// A cluster of three nodes that pins volumes, in which the claim keeper runs.
+/// A cluster of three nodes, in which the claim keeper runs.
 struct Pinning {
     world: World,
 }
@@ -74,13 +73,7 @@ test_state::extends_world!(Pinning);
 
 impl Pinning {
     fn new() -> Self {
-        Self::with_policy(VolumePolicy::Pin)
-    }
-
-    fn with_policy(policy: VolumePolicy) -> Self {
-        let mut world = World::with_nodes(3);
-        world.edit_cluster(|cluster| cluster.volume_policy = policy);
-        Self { world }
+        Self { world: World::with_nodes(3) }
     }
 
     fn service(&mut self, name: &str, replicas: u64, mounts: &[&str]) -> ServiceId {

@@ -73,10 +73,6 @@ pub(crate) fn failure_reason(view: &State, operation: &Operation) -> Option<Stri
 
 /// The other claims that must be on the same node as these, and whose nodes are up.
 pub(crate) fn companions<'a>(view: &'a State, claims: &BTreeSet<Subject>) -> Vec<&'a Claim> {
-    if !view.pins_volumes() {
-        return Vec::new();
-    }
-
     let mut connected = BTreeSet::new();
     for subject @ (volume, slot) in claims {
         if !connected.contains(subject) {

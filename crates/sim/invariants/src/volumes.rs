@@ -38,7 +38,7 @@ fn required_claims(state: &State, task: &Task) -> Vec<RequiredClaim> {
         RequiredClaim {
             volume: source.replace(SLOT, &task.slot.to_string()),
             slot: if is_sole { 1 } else { task.slot },
-            is_pinned: (is_sole || is_member) && state.pins_volumes(),
+            is_pinned: is_sole || is_member,
         }
     };
     mounts(task).map(claim).collect()
@@ -82,7 +82,7 @@ pub(crate) fn have_common_volume(state: &State, task: &Task, other: &Task) -> bo
 pub(crate) fn is_away_with_own_data(state: &State, task: &Task) -> bool {
     let is_away = task.status.state != TaskState::Running || state.is_stranded(task);
     let has_own_volume = sources(task).any(|source| source.contains(SLOT));
-    task.is_runnable() && is_away && has_own_volume && state.pins_volumes()
+    task.is_runnable() && is_away && has_own_volume
 }
 
 /// Whether a move or a restore currently blocks access to one of the task's volumes.
@@ -181,11 +181,10 @@ pub(crate) fn may_be_kept(state: &State, task: &Task) -> bool {
     is_pinned_to_its_node(state, task) || !open.any(|node| constraint::check_all(&asked, node))
 }
 
-/// V1: while pinning is on, a claim whose volume has data moves only with that data.
+/// V1: a claim whose volume has data moves only with that data.
 pub(crate) fn check_claim(around: (&State, &State), diff: &Diff<Claim>) -> Verdict {
     let before = around.0;
-    let protected = diff.old.as_ref().filter(|old| old.pinned && old.created);
-    let Some(old) = protected.filter(|_| before.pins_volumes()) else {
+    let Some(old) = diff.old.as_ref().filter(|old| old.pinned && old.created) else {
         return Ok(());
     };
     let stays = |new: &Claim| {

@@ -1,7 +1,6 @@
 //! The commands for volumes.
 
 use control::volume;
-use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
 use types::host_path;
 use wire::swarm::v1 as pb;
@@ -57,8 +56,6 @@ pub(crate) fn run(world: &mut World, words: &[String]) -> Outcome {
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     match words[..] {
         ["ls"] => return Ok(list(world)),
-        ["policy", "pin"] => edit(world, |d, _| volume::set_policy(d, VolumePolicy::Pin))?,
-        ["policy", "warn"] => edit(world, |d, _| volume::set_policy(d, VolumePolicy::Warn))?,
         ["report", node, ref names @ ..] => report(world, node, names)?,
         ["pin", name, node, ref flags @ ..] => {
             let slot = flags.iter().find_map(|flag| flag.strip_prefix("slot="));

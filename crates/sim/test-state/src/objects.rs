@@ -50,6 +50,7 @@ impl World {
             empty: BTreeSet::new(),
             unnamed: BTreeSet::new(),
             network_mounts: BTreeSet::new(),
+            paths: std::collections::BTreeMap::new(),
             is_disk_full: false,
             generations: ReportedGenerations { epoch: self.state.epoch(), ..Default::default() },
             replication: NodeReport::default(),

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use cluster_state::{Action, Change, Draft, Key, Object, State, Step};
 use test_cluster::{cluster_object, ready_node};
-use types::claim::VolumePolicy;
 use types::entropy::SeededEntropy;
 use types::node::NodeDescription;
 use types::{
@@ -68,8 +67,7 @@ impl World {
     /// Like [`Self::at_level`], at another time.
     pub fn starting_at(now: Timestamp, feature_level: u32, nodes: u128) -> Self {
         let mut world = Self { now, ..Self::empty() };
-        let volume_policy = VolumePolicy::Pin;
-        world.create(Cluster { feature_level, volume_policy, ..cluster_object(ClusterId::MIN) });
+        world.create(Cluster { feature_level, ..cluster_object(ClusterId::MIN) });
 
         for number in 1..=nodes {
             let facts = NodeDescription { hostname: format!("n{number}"), ..Default::default() };

@@ -83,6 +83,7 @@ fn a_volume_of_the_stack_is_out_of_reach_while_a_node_has_it_as_a_host_path() {
         empty: std::collections::BTreeSet::new(),
         unnamed: std::collections::BTreeSet::new(),
         network_mounts: std::collections::BTreeSet::new(),
+        paths: std::collections::BTreeMap::new(),
         is_disk_full: false,
         replication: <_>::default(),
         generations: <_>::default(),

@@ -93,6 +93,7 @@ fn a_service_a_volume_or_a_deployer_keeps_the_stack_as_it_is() {
                 empty: BTreeSet::new(),
                 unnamed: BTreeSet::new(),
                 network_mounts: BTreeSet::new(),
+                paths: std::collections::BTreeMap::new(),
                 is_disk_full: false,
                 generations: Default::default(),
                 replication: Default::default(),

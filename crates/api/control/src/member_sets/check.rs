@@ -16,26 +16,14 @@ use volume_claims::{VolumeConflict, VolumeUse};
 
 use super::joining;
 use crate::hint;
-use crate::volume::CheckMode;
 
 type Result = std::result::Result<(), Refusal>;
 
 /// Checks the spec of any service that is created or updated.
-pub(crate) fn check(
-    state: &State,
-    old: Option<&Service>,
-    spec: &ServiceSpec,
-    mode: CheckMode,
-) -> Result {
+pub(crate) fn check(state: &State, old: Option<&Service>, spec: &ServiceSpec) -> Result {
     if is_member(spec) {
         check_mode(state, spec)?;
         check_mounts(spec)?;
-        if mode != CheckMode::Offline && !state.pins_volumes() {
-            return Err(Refusal::new(
-                "members must wait for their volumes, but this cluster does not pin volumes",
-                "run `swarmctl cluster update --volumes pin`",
-            ));
-        }
     }
     check_sharing(state, old.map(|old| old.id), spec)?;
 

@@ -13,12 +13,12 @@ use std::time::Duration;
 use cluster_state::{Action, Commit, State};
 use leadership::stages::{self, Stage};
 use test_cluster::{Leader, TestCluster, Timing, cluster_object, ready_node, status_report};
-use types::claim::{COPIES_LABEL, VolumePolicy};
+use types::claim::COPIES_LABEL;
 use types::container::{Mount, MountKind, VolumeOptions};
 use types::node::NodeDescription;
 use types::{
-    Annotations, Availability, Cluster, ClusterId, Node, NodeId, ServiceMode, ServiceSpec, Task,
-    TaskState, Timestamp,
+    Annotations, Availability, ClusterId, Node, NodeId, ServiceMode, ServiceSpec, Task, TaskState,
+    Timestamp,
 };
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::set_member_override_request::Scope;
@@ -118,7 +118,7 @@ impl World {
         let leader = |state: &State, now| Stages { stages: stages::create(state, now), fewest: 0 };
         let mut cluster = TestCluster::new(1, Timestamp::from_secs(1_800_000_000), leader);
         cluster.agents.timing = Timing { pull: SECOND, start: SECOND, run: SECOND, stop: SECOND };
-        let object = Cluster { volume_policy: VolumePolicy::Pin, ..cluster_object(ClusterId::MIN) };
+        let object = cluster_object(ClusterId::MIN);
         cluster.act(Action::Create(object.into())).unwrap();
 
         let mut world = Self { cluster, homes: Vec::new() };

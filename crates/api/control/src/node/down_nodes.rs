@@ -167,6 +167,7 @@ mod tests {
             empty: std::collections::BTreeSet::new(),
             unnamed: std::collections::BTreeSet::new(),
             network_mounts: std::collections::BTreeSet::new(),
+            paths: std::collections::BTreeMap::new(),
             is_disk_full: false,
             replication: <_>::default(),
             generations: <_>::default(),

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use cluster_state::{Action, Draft, Object};
 use dry_run::Budget;
 use test_state::node_id as id;
-use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
 use types::entropy::SeededEntropy;
 use types::node::NodeDescription;

@@ -114,7 +114,7 @@ fn common_node(state: &State, parts: &[Group], planner: &mut Planner<'_>) -> Opt
 #[cfg(test)]
 mod tests {
     use test_state::{node_id, state_with};
-    use types::claim::{COPIES_LABEL, VolumePolicy};
+    use types::claim::COPIES_LABEL;
     use types::container::{Mount, MountKind, VolumeOptions};
     use types::naming::STACK_LABEL;
     use types::{
@@ -156,7 +156,6 @@ mod tests {
     fn deploy(specs: Vec<ServiceSpec>) -> Vec<Option<NodeId>> {
         let cluster = Cluster {
             feature_level: types::level::NEWEST,
-            volume_policy: VolumePolicy::Pin,
             ..Cluster::new(ClusterId::MIN, ClusterSpec::default())
         };
         let mut objects = vec![cluster.into()];

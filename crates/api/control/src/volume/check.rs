@@ -6,7 +6,6 @@
 //! (`waits`), and whether all replicas use the same copy (`is_sole`). See `design/volumes.md`.
 
 use cluster_state::State;
-use types::claim::{Copies, PIN_LABEL};
 use types::container::Mount;
 use types::service::UpdateOrder;
 use types::settings::{self, Carrier};
@@ -24,7 +23,7 @@ pub(crate) fn check(
     spec: &ServiceSpec,
     mode: CheckMode,
 ) -> Result<()> {
-    crate::member_sets::check::check(state, old, spec, mode).map_err(super::backup::refused)?;
+    crate::member_sets::check::check(state, old, spec).map_err(super::backup::refused)?;
     super::databases::check(state, old.map(|old| &*old.spec), spec)?;
     if volume_claims::named_volumes(spec).next().is_none()
         && !volume_claims::follows_data(spec)
@@ -152,10 +151,6 @@ fn find_claim_conflict(
     id: Option<ServiceId>,
     spec: &ServiceSpec,
 ) -> Option<Refusal> {
-    if !state.pins_volumes() {
-        return None;
-    }
-
     // The task is judged under the new spec, which the stored service does not have yet.
     let task = first_task(id, spec);
     let claims: Vec<_> = uses(state, &task)
@@ -201,7 +196,7 @@ pub(crate) fn warnings(state: &State, id: Option<ServiceId>, spec: &ServiceSpec)
     let task = first_task(id, spec);
     let volumes = uses(state, &task);
     warnings.extend(replication::warnings(state, &volumes));
-    warnings.extend(volumes.iter().filter_map(|volume| volume_warning(state, spec, volume)));
+    warnings.extend(volumes.iter().filter_map(|volume| volume_warning(spec, volume)));
     warnings
 }
 
@@ -219,19 +214,13 @@ fn order_warning(spec: &ServiceSpec) -> Option<String> {
 }
 
 /// Returns the most important warning about one mounted volume.
-fn volume_warning(state: &State, spec: &ServiceSpec, volume: &VolumeUse<'_>) -> Option<String> {
+fn volume_warning(spec: &ServiceSpec, volume: &VolumeUse<'_>) -> Option<String> {
     let is_claimed = volume.slot.is_some();
     if !is_claimed || volume.is_image() || types::members::is_member(spec) {
         return None;
     }
     let mount = volume.mount;
     let name = &mount.source;
-
-    if asks_for_pinning(mount) && !state.pins_volumes() {
-        return Some(format!(
-            "volume {name:?} is not pinned until you run `swarmctl cluster update --volumes pin`"
-        ));
-    }
 
     let writes_pinned_data = volume.waits && !mount.readonly && !mount.is_multi_writer();
     if writes_pinned_data && spec.options.canary > 0 {
@@ -250,12 +239,6 @@ fn volume_warning(state: &State, spec: &ServiceSpec, volume: &VolumeUse<'_>) -> 
     }
 
     None
-}
-
-fn asks_for_pinning(mount: &Mount) -> bool {
-    mount.volume_flag(PIN_LABEL) == Some(true)
-        || mount.copies() == Some(Copies::One)
-        || volume_claims::is_exclusive(mount)
 }
 
 /// Refuses to remove a node that holds the data of a pinned volume.
@@ -280,7 +263,7 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
             }) || state.claims_of(name).any(|claim| volume_claims::is_awaited(state, claim))
         });
     }
-    if names.is_empty() || !state.pins_volumes() {
+    if names.is_empty() {
         return Ok(());
     }
 

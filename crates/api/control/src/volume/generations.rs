@@ -108,6 +108,7 @@ pub fn record_updates(state: &State, node: NodeId) -> pb::ReportVolumesResponse 
         copies: encode_records(state, &updates),
         recorded_numbers: super::setbacks::recorded_numbers(state, node),
         empty_backups: super::backup::empty_backups(state, node),
+        wanted_paths: Vec::new(),
     }
 }
 
@@ -219,7 +220,7 @@ pub(super) fn check_node_removal(state: &State, node: NodeId) -> Result<()> {
     let contested = state
         .claims()
         .iter()
-        .filter(|claim| claim.pinned && state.pins_volumes() && claim.node != node)
+        .filter(|claim| claim.pinned && claim.node != node)
         .filter(|claim| !state.is_volume_of_copy(&claim.volume))
         .find(|claim| has_candidate(claim));
     let Some(claim) = contested else { return Ok(()) };

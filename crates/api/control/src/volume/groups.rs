@@ -27,7 +27,7 @@ pub(super) fn find_conflict(
     id: Option<ServiceId>,
     spec: &ServiceSpec,
 ) -> Option<Refusal> {
-    if !state.pins_volumes() || !has_single_copy(spec) {
+    if !has_single_copy(spec) {
         return None;
     }
 
@@ -72,7 +72,7 @@ pub(crate) fn first_nodes(
     later: &[(ServiceId, Arc<ServiceSpec>)],
     mode: CheckMode,
 ) -> Result<BTreeMap<ServiceId, NodeId>, Refusal> {
-    if !state.pins_volumes() || mode == CheckMode::Offline {
+    if mode == CheckMode::Offline {
         return Ok(BTreeMap::new());
     }
 

@@ -23,7 +23,7 @@ pub(super) struct User<'a> {
     pub(super) mount: &'a Mount,
     /// The slot of the volume claim that the task uses, if it needs a claim.
     pub(super) slot: Option<u64>,
-    /// Whether the task waits for the claimed node when pinning is on.
+    /// Whether the task waits for the claimed node.
     pub(super) waits: bool,
 }
 
@@ -183,7 +183,6 @@ fn describe_volume(
             .flat_map(|claim| claim.former_writers.clone())
             .map(Into::into)
             .collect(),
-        has_peers: volume_claims::peers::may_copy_from(state, &name),
         image_volume: describe_image_volume(state, &name),
         problems: problems::of(state, &name, users),
         mirror: state
@@ -239,11 +238,9 @@ fn copy_status(
 
     if claims.iter().any(|claim| problems::is_missing(state, claim)) {
         Status::Missing
-    } else if !claims.iter().any(|claim| claim.pinned) {
-        Status::Preferred
-    } else if state.pins_volumes() {
+    } else if claims.iter().any(|claim| claim.pinned) {
         Status::Pinned
     } else {
-        Status::Unprotected
+        Status::Preferred
     }
 }

@@ -274,13 +274,6 @@ fn divergence(state: &State, volume: &str, user: &User<'_>) -> Option<pb::Volume
     Some(problem("diverged", message, hint))
 }
 
-/// Reports the first task that uses a different copy from the claimed one.
-pub(super) fn first_divergence(state: &State) -> Option<pb::VolumeProblem> {
-    let all = Users::of_all(state);
-    let mut tasks = all.iter().flat_map(|(name, users)| users.tasks.iter().map(move |u| (name, u)));
-    tasks.find_map(|(volume, user)| divergence(state, volume, user))
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -331,6 +324,7 @@ mod tests {
                 empty: std::collections::BTreeSet::new(),
                 unnamed: std::collections::BTreeSet::new(),
                 network_mounts: std::collections::BTreeSet::new(),
+                paths: std::collections::BTreeMap::new(),
                 is_disk_full: false,
                 replication: <_>::default(),
                 generations: <_>::default(),

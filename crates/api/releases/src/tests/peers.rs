@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use control::volume::databases::members_hint;
 use test_state::mounts::from_compose;
-use types::claim::VolumePolicy;
 use types::{Node, NodeState, image_volume};
 
 use super::*;
@@ -18,7 +17,6 @@ fn redis(name: &str, argument: &str) -> ServiceSpec {
 /// Returns a cluster of three nodes, of which the first already runs several tasks.
 fn uneven_shop() -> Shop {
     let mut shop = Shop::new();
-    shop.0.write(|draft, _| control::volume::set_policy(draft, VolumePolicy::Pin)).unwrap();
     let mode = ServiceMode::Replicated { replicas: 4 };
     shop.deploy(&[ServiceSpec { mode, ..spec("web", "app:1") }]);
 

@@ -7,7 +7,6 @@ mod required;
 mod retakes;
 
 use control::volume::backup;
-use types::claim::VolumePolicy;
 use types::local_snapshot::LIFETIME;
 use types::operation::Phase;
 use types::{Capability, Claim, Node, Operation};
@@ -34,10 +33,6 @@ fn volumes_of(release: &pb::Release) -> Vec<String> {
 impl Shop {
     fn with_data(specs: &[ServiceSpec]) -> Self {
         let mut shop = Self::new();
-        if specs.iter().any(types::members::is_member) {
-            shop.0.write(|draft, _| control::volume::set_policy(draft, VolumePolicy::Pin)).unwrap();
-        }
-
         shop.deploy(specs);
         shop.support_snapshots();
         shop

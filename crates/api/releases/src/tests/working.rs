@@ -1,7 +1,6 @@
 //! A rollback ends on an application that works.
 
 use test_cluster::Timing;
-use types::claim::VolumePolicy;
 use types::options::Schedule;
 use types::service::{EndpointSpec, FailureAction, PortConfig, PublishMode};
 
@@ -264,7 +263,6 @@ fn an_old_host_ends_at_once_unless_only_the_host_of_its_route_changes() {
 #[test]
 fn a_constraint_that_excludes_the_node_of_the_data_does_not_return() {
     let mut shop = Shop::new();
-    shop.0.write(|draft, _| control::volume::set_policy(draft, VolumePolicy::Pin)).unwrap();
     let set_zone = |shop: &mut Shop, zone: &str| {
         let mut node = types::Node::clone(shop.0.state.nodes().get(NodeId::MIN).unwrap());
         node.spec.annotations.labels.insert("zone".to_owned(), zone.to_owned());

@@ -53,9 +53,7 @@ pub(super) fn mounts(stack: &Stack) -> Vec<String> {
     lines
 }
 
-/// The specs of a file whose mounts have Swarm's placement.
-///
-/// Stored by 0.3.0, which had no copies.
+/// The specs of a file whose mounts have no labels, as under `stack deploy`.
 fn deployed_earlier(file: &str) -> Vec<ServiceSpec> {
     let mut stack = stack(file);
     stack.defaults.is_compose = false;
@@ -121,7 +119,6 @@ fn a_second_deploy_changes_no_spec() {
     let kept = deployed_again(EVERY_KIND, &deployed_earlier(EVERY_KIND));
     assert!(mounts(&kept).iter().all(|line| !line.contains("copies")));
     assert!(!kept.commands(&[]).join("\n").contains("copies"));
-    assert!(kept.warnings.last().unwrap().contains("without a claim"));
 }
 
 #[test]
@@ -153,7 +150,7 @@ volumes: {v: , w: }";
     let changed = old.replace("'/srv/db:/db'", chosen).replace("/conf:ro", "/conf");
     assert_eq!(
         mounts(&deployed_again(&changed, &deployed)),
-        ["db:/conf copies=one", "db:/db copies=one", "db:/v", "web:/all copies=one"]
+        ["db:/conf copies=one", "db:/db copies=one", "db:/v", "web:/all bind"]
     );
     assert_eq!(
         mounts(&deployed_again(&format!("x-copies: one{old}"), &deployed)),
@@ -213,7 +210,7 @@ volumes: {v: , db: }",
 }
 
 #[test]
-fn stack_deploy_keeps_the_placement_of_swarm_unless_the_file_chooses() {
+fn stack_deploy_leaves_the_placement_to_the_leader_unless_the_file_chooses() {
     let file = "
 services:
   a: {IMAGE, TWO, volumes: ['v:/v', 'w:/w', '/srv/a:/a',
@@ -224,6 +221,50 @@ volumes: {v: , w: {x-copies: one}}";
     assert_eq!(
         mounts(&load(file, &options).unwrap()),
         ["a:/a bind", "a:/b backup.to=nas copies=one", "a:/v", "a:/w copies=one"]
+    );
+}
+
+#[test]
+fn stack_deploy_keeps_the_mounts_of_compose_up() {
+    let deployed: Vec<_> = stack(EVERY_KIND).services.into_iter().map(|s| s.spec).collect();
+
+    let mut again = stack(EVERY_KIND);
+    again.defaults.is_compose = false;
+    again.place(&Vec::from_iter(&deployed)).unwrap();
+    assert_eq!(mounts(&again), mounts(&stack(EVERY_KIND)));
+}
+
+#[test]
+fn replicas_that_cannot_share_a_node_keep_their_own_copies() {
+    for (keys, expected) in [
+        ("deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}", "a:/v"),
+        ("TWO, ports: [{target: 80, published: 80, mode: host}]", "a:/v"),
+        ("deploy: {replicas: 2, placement: {max_replicas_per_node: 2}}", "a:/v copies=one"),
+        ("ports: [{target: 80, published: 80, mode: host}]", "a:/v copies=one"),
+    ] {
+        let file =
+            format!("services: {{a: {{IMAGE, {keys}, volumes: ['v:/v']}}}}\nvolumes: {{v: }}");
+        assert_eq!(mounts(&stack(&file)), [expected], "{keys}");
+    }
+}
+
+#[test]
+fn a_new_path_on_a_network_file_system_is_not_pinned_unless_a_key_asks_for_it() {
+    let file = "
+services:
+  a:
+    image: a
+    volumes: ['/mnt/nas/new:/new', '/mnt/nas/old:/old', '/mnt/disk:/disk',
+      {type: bind, source: /mnt/nas/db, target: /db, x-copies: one}]";
+    let options = Options { files: vec!["compose.yaml".into()], ..Options::default() };
+    let directory = Dir::with(&[("compose.yaml", file)]);
+    let mut project = directory.load(&options).unwrap();
+    project.set_volumes([types::host_path::volume_name("/mnt/nas/old")].into());
+    project.set_network_mounts(vec!["/mnt/nas".to_owned()]);
+
+    assert_eq!(
+        mounts(&Stack::of(&project, &directory.host()).unwrap()),
+        ["a:/db copies=one", "a:/disk copies=one", "a:/new bind", "a:/old copies=one"]
     );
 }
 

@@ -1,8 +1,9 @@
 //! Decides from the nodes' answers which copies of host paths count, and what to warn of.
 //!
 //! A [`Survey`] looks for two kinds of paths. An *unclaimed* path is about to be pinned, so every
-//! node that has data there records its copy. An *unpinned* path is used wherever its tasks run,
-//! so the user gets a warning if only some nodes have it. See `design/volumes.md`.
+//! node that has data there records its copy. For an *unpinned* path, the leader selects the nodes
+//! that have it, so the user gets a warning only if none has, or if a global service uses it.
+//! See `design/volumes.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -173,7 +174,9 @@ impl<'a> Survey<'a> {
             let is_eligible = |node: &&Node| specs.iter().any(|spec| may_run(spec, node));
             let found =
                 NodesByContent::at_path(path, self.nodes.iter().filter(is_eligible), answers);
-            warnings.extend(found.unpinned_warning(is_here(path)));
+            if found.data.is_empty() || specs.iter().any(|spec| spec.mode.is_global()) {
+                warnings.extend(found.unpinned_warning(is_here(path)));
+            }
         }
 
         let records = copies

@@ -85,7 +85,6 @@ async fn drain_warnings(client: &Client, node: &str) -> Result<Vec<String>> {
                     "will restart on the standby of"
                 }
                 Status::Pinned | Status::Primary => "will stop and wait for this node, which holds",
-                Status::Unprotected => "will leave this node without the data of",
                 _ => continue,
             };
             let warn = |task| format!("Task {task} {outcome} volume {}.", volume.name);

@@ -257,8 +257,8 @@ pub(super) fn last_backup_ns(storage: &Storage, volume: &pb::LocalVolume) -> u64
 /// Whether a volume is backed up, or is one for which tasks wait. The others are caches.
 fn needs_backup(storage: &Storage, volume: &pb::LocalVolume) -> bool {
     let holds_data = |location: &pb::VolumeLocation| {
-        use Status::{Missing, Pinned, Primary, Unprotected};
-        matches!(location.status(), Pinned | Primary | Unprotected | Missing)
+        use Status::{Missing, Pinned, Primary};
+        matches!(location.status(), Pinned | Primary | Missing)
     };
     records_of(storage, volume).next().is_some() || volume.locations.iter().any(holds_data)
 }

@@ -113,7 +113,7 @@ fn copy_status(volume: &pb::LocalVolume, location: &pb::VolumeLocation) -> Cell 
         let tone = match location.status() {
             Status::Pinned | Status::Preferred if location.node_is_up => tone::GOOD,
             Status::Pinned | Status::Missing => tone::BAD,
-            Status::Unprotected | Status::Current => tone::WARN,
+            Status::Current => tone::WARN,
             _ => tone::IDLE,
         };
         return Cell::badge(tone, role);

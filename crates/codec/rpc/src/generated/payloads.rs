@@ -377,8 +377,6 @@ payloads! {
     wire::swarm::v1::SetNodeRemovalResponse,
     wire::swarm::v1::SetRebootWindowRequest,
     wire::swarm::v1::SetRebootWindowResponse,
-    wire::swarm::v1::SetVolumePolicyRequest,
-    wire::swarm::v1::SetVolumePolicyResponse,
     wire::swarm::v1::SettleBuildsRequest,
     wire::swarm::v1::SettleBuildsResponse,
     wire::swarm::v1::StackGrants,

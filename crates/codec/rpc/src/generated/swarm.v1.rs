@@ -4499,11 +4499,6 @@ pub mod volumes_client {
             self.0.unary("/swarm.v1.Volumes/ReportSpare", request.into_request())
         }
 
-        /// Turns pinning on or off for the cluster.
-        pub fn set_policy(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::SetVolumePolicyRequest>) -> Call<'_, wire::swarm::v1::SetVolumePolicyResponse> {
-            self.0.unary("/swarm.v1.Volumes/SetPolicy", request.into_request())
-        }
-
         /// Replaces the inventory of the calling node.
         pub fn report(&mut self, request: impl tonic::IntoRequest<wire::swarm::v1::ReportVolumesRequest>) -> Call<'_, wire::swarm::v1::ReportVolumesResponse> {
             self.0.unary("/swarm.v1.Volumes/Report", request.into_request())
@@ -4551,9 +4546,6 @@ pub mod volumes_server {
 
         /// Tells the leader about the spare of a removed volume on the calling node.
         fn report_spare(&self, request: Request<wire::swarm::v1::ReportSpareRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ReportSpareResponse>, Status>> + Send;
-
-        /// Turns pinning on or off for the cluster.
-        fn set_policy(&self, request: Request<wire::swarm::v1::SetVolumePolicyRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::SetVolumePolicyResponse>, Status>> + Send;
 
         /// Replaces the inventory of the calling node.
         fn report(&self, request: Request<wire::swarm::v1::ReportVolumesRequest>) -> impl Future<Output = Result<Response<wire::swarm::v1::ReportVolumesResponse>, Status>> + Send;
@@ -4634,9 +4626,6 @@ pub mod volumes_server {
                 }),
                 "/swarm.v1.Volumes/ReportSpare" => self.0.unary(request, |service, request| {
                     Box::pin(async move { reply(T::report_spare(&service, decode(request)?).await) })
-                }),
-                "/swarm.v1.Volumes/SetPolicy" => self.0.unary(request, |service, request| {
-                    Box::pin(async move { reply(T::set_policy(&service, decode(request)?).await) })
                 }),
                 "/swarm.v1.Volumes/Report" => self.0.unary(request, |service, request| {
                     Box::pin(async move { reply(T::report(&service, decode(request)?).await) })

@@ -1672,6 +1672,10 @@ pub struct InventoryRecord {
     pub unnamed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "1821")]
     pub network_mounts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "1822")]
+    pub found_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "1823")]
+    pub missing_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "50")]
     pub disk_full: bool,
     #[prost(message, repeated, tag = "230")]
@@ -3979,8 +3983,6 @@ pub struct StatusResponse {
     /// Why the level is not the newest that the answering manager knows; empty where it is.
     #[prost(string, tag = "16")]
     pub feature_level_waits_for: ::prost::alloc::string::String,
-    #[prost(enumeration = "VolumePolicy", tag = "30")]
-    pub volume_policy: i32,
     /// Names of the nodes that are not down and whose engine's disk is almost full.
     #[prost(string, repeated, tag = "50")]
     pub nodes_with_full_disk: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -3993,6 +3995,9 @@ pub struct StatusResponse {
     /// At most 100 of the nodes that get a new task only if no other node fits.
     #[prost(message, repeated, tag = "1140")]
     pub impaired_nodes: ::prost::alloc::vec::Vec<ImpairedNode>,
+    /// The directories at which some node has mounted a network file system.
+    #[prost(string, repeated, tag = "1821")]
+    pub network_mounts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImpairedNode {
@@ -9344,9 +9349,6 @@ pub struct LocalVolume {
     /// The services that have stopped mounting it, oldest first.
     #[prost(message, repeated, tag = "910")]
     pub former_writers: ::prost::alloc::vec::Vec<FormerWriter>,
-    /// For a volume that only an image declares: whether other services may copy from its service.
-    #[prost(bool, tag = "911")]
-    pub has_peers: bool,
     /// Set if the volume is replicated.
     #[prost(message, optional, tag = "480")]
     pub mirror: ::core::option::Option<MirrorStatus>,
@@ -9422,8 +9424,6 @@ pub mod volume_location {
         Preferred = 2,
         /// Tasks wait for the node.
         Pinned = 3,
-        /// Tasks would wait for the node if pinning were on.
-        Unprotected = 4,
         /// The volume was created on the node, which no longer has it.
         Missing = 5,
         /// The volume belongs to a plugin or has options, and needs no claim.
@@ -9448,7 +9448,6 @@ pub mod volume_location {
                 Self::Unclaimed => "UNCLAIMED",
                 Self::Preferred => "PREFERRED",
                 Self::Pinned => "PINNED",
-                Self::Unprotected => "UNPROTECTED",
                 Self::Missing => "MISSING",
                 Self::Shared => "SHARED",
                 Self::Superseded => "SUPERSEDED",
@@ -9464,7 +9463,6 @@ pub mod volume_location {
                 "UNCLAIMED" => Some(Self::Unclaimed),
                 "PREFERRED" => Some(Self::Preferred),
                 "PINNED" => Some(Self::Pinned),
-                "UNPROTECTED" => Some(Self::Unprotected),
                 "MISSING" => Some(Self::Missing),
                 "SHARED" => Some(Self::Shared),
                 "SUPERSEDED" => Some(Self::Superseded),
@@ -9645,13 +9643,6 @@ pub struct ReportVolumeDeletionRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportVolumeDeletionResponse {}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SetVolumePolicyRequest {
-    #[prost(enumeration = "VolumePolicy", tag = "1")]
-    pub policy: i32,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SetVolumePolicyResponse {}
 /// At most 4,096 names in all.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportVolumesRequest {
@@ -9670,6 +9661,12 @@ pub struct ReportVolumesRequest {
     /// The directories at which the node has mounted a network file system.
     #[prost(string, repeated, tag = "1821")]
     pub network_mounts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those `wanted_paths` of the last answer at which the node has files.
+    #[prost(string, repeated, tag = "1822")]
+    pub found_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The other `wanted_paths`.
+    #[prost(string, repeated, tag = "1823")]
+    pub missing_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The disk that holds the engine's images and volumes is almost full.
     #[prost(bool, tag = "50")]
     pub disk_full: bool,
@@ -9730,6 +9727,9 @@ pub struct ReportVolumesResponse {
     /// The node reports when these volumes get data.
     #[prost(message, repeated, tag = "1800")]
     pub empty_backups: ::prost::alloc::vec::Vec<EmptyBackup>,
+    /// The host paths for which the node reports whether it has files there.
+    #[prost(string, repeated, tag = "1822")]
+    pub wanted_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Records of one cluster. A node stores this message beside the data of each volume.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -355,6 +355,7 @@ impl Gen {
             empty: self.texts().into_iter().collect(),
             unnamed: self.texts().into_iter().collect(),
             network_mounts: self.texts().into_iter().collect(),
+            paths: self.texts().into_iter().zip([true, false].into_iter().cycle()).collect(),
             is_disk_full: self.pick(&[false, true]),
             generations: self.generations(),
             replication: self.replication_report(),

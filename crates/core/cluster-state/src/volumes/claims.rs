@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use smol_str::SmolStr;
-use types::claim::VolumePolicy;
 use types::{Claim, ClaimId, Inventory};
 
 use crate::error::{ApplyError, Kind};
@@ -71,16 +70,6 @@ impl State {
     /// The volumes that each node has reported.
     pub fn inventories(&self) -> &Table<Inventory> {
         &self.inventories
-    }
-
-    /// What happens to a task whose pinned volume is on a node that cannot run it.
-    pub fn volume_policy(&self) -> VolumePolicy {
-        self.cluster().map(|c| c.volume_policy).unwrap_or_default()
-    }
-
-    /// Whether tasks wait for the nodes of their pinned volumes.
-    pub fn pins_volumes(&self) -> bool {
-        self.volume_policy() == VolumePolicy::Pin
     }
 
     /// Whether a disk that new tasks need is almost full on a node.

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
-use types::claim::VolumePolicy;
 use types::service::UpdateOrder;
 use types::{Availability, NodeState, SlotKey, TaskId, TaskState};
 
@@ -237,7 +236,6 @@ impl Effects {
 fn shared_cluster(preempts: bool) -> World {
     let mut world = World::with_nodes(3);
     world.edit_cluster(|cluster| {
-        cluster.volume_policy = VolumePolicy::Pin;
         cluster.spec.options.preemption = preempts;
     });
 

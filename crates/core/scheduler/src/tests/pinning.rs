@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use cluster_state::Action;
-use types::claim::VolumePolicy;
 use types::container::{Mount, MountKind};
 use types::{
     Availability, Claim, ClaimId, Cluster, ClusterSpec, Service, ServiceMode, ServiceSpec,
@@ -14,11 +13,8 @@ use crate::tests::fixtures::*;
 /// Two paused nodes, and a service whose volume `rows` is claimed on node 1.
 fn world_with_claim(replicas: u64) -> Scheduling {
     let mut world = Scheduling::with([node(1), node(2)]);
-    world.create(Cluster {
-        feature_level: types::level::NEWEST,
-        volume_policy: VolumePolicy::Pin,
-        ..cluster(ClusterSpec::default())
-    });
+    world
+        .create(Cluster { feature_level: types::level::NEWEST, ..cluster(ClusterSpec::default()) });
     set_availability(&mut world, 1, Availability::Pause);
     set_availability(&mut world, 2, Availability::Pause);
 

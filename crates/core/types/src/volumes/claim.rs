@@ -1,6 +1,6 @@
 //! Volume claims and inventories: which node holds the data of a local volume.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::container::Mount;
 use crate::data_history::DataHistory;
@@ -46,7 +46,7 @@ pub const VOLUME_NAME_BYTES_MAX: usize = 255;
 const LOCAL_FILE_SYSTEMS: &str =
     "none bind tmpfs ramfs overlay ext2 ext3 ext4 xfs btrfs zfs f2fs vfat exfat ntfs ntfs3";
 
-/// How many copies a volume has. A mount that does not say is placed as in Docker Swarm.
+/// How many copies a volume has. If a mount does not say, the leader's default applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Copies {
     /// One copy. Every task that mounts it runs on its node.
@@ -96,7 +96,7 @@ pub struct Claim {
     pub pinned: bool,
     /// Whether the volume is known to have been created. From then on its absence is data loss.
     pub created: bool,
-    /// Nodes that still hold earlier data, because the task failed over while pinning was off.
+    /// Nodes that still hold earlier data, because a task has started elsewhere without it.
     pub left_on: Vec<NodeId>,
     /// The service that wrote this data until its mount was changed. Pinning clears it.
     pub left_by: Option<String>,
@@ -175,6 +175,8 @@ pub struct Inventory {
     pub unnamed: BTreeSet<String>,
     /// The directories at which the node has mounted a network file system.
     pub network_mounts: BTreeSet<String>,
+    /// For each host path that the leader has asked about, whether the node has files there.
+    pub paths: BTreeMap<String, bool>,
     /// Whether the disk that holds the node's images and volumes is almost full.
     pub is_disk_full: bool,
     /// The generations of the node's copies.
@@ -190,13 +192,14 @@ impl Inventory {
     }
 }
 
-/// What happens to a task whose pinned volume is on a node that cannot run it.
+/// Stored by 0.7.0, whose managers read it during a rolling upgrade and after a downgrade. Tasks
+/// now wait for their volumes under either value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum VolumePolicy {
-    /// The task starts on another node, and the cluster warns. Upgraded clusters begin with this.
+    /// The task starts on another node, and the cluster warns.
     #[default]
     Warn,
-    /// The task waits. New clusters begin with this.
+    /// The task waits.
     Pin,
 }
 

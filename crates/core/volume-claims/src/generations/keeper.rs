@@ -12,8 +12,8 @@ use types::task::Eviction;
 use types::{Claim, ClaimId, Task, TaskState, Timestamp};
 
 use super::{
-    Data, NewerCopy, awaited_node, is_protected, is_stale, is_superseded_by, newer_copy,
-    next_generation, record_on, resumed,
+    Data, NewerCopy, awaited_node, is_stale, is_superseded_by, newer_copy, next_generation,
+    record_on, resumed,
 };
 use crate::assignment::mounts;
 
@@ -66,9 +66,8 @@ impl GenerationKeeper {
             }
             Change::Cluster(diff) => {
                 let new = diff.latest();
-                self.is_all_stale |= diff.old.as_ref().is_none_or(|old| {
-                    old.recoveries != new.recoveries || old.volume_policy != new.volume_policy
-                });
+                self.is_all_stale |=
+                    diff.old.as_ref().is_none_or(|old| old.recoveries != new.recoveries);
             }
             Change::Node(_) => self.is_waiting_stale = true,
             _ => {}
@@ -122,7 +121,7 @@ fn decide(view: &State, claim: &Claim) -> Decision {
         if may_follow(view, claim, newer) {
             return Decision::Update(Box::new(moved_to_newer_copy(claim, newer)));
         }
-        if is_protected(view, claim) {
+        if claim.pinned {
             return Decision::Wait;
         }
 

@@ -7,7 +7,7 @@ use cluster_state::State;
 use types::generation::{CopyRecord, Generation};
 use types::{Claim, Inventory, NodeId};
 
-use super::{NewerCopy, has_rejoined_with_copy, is_protected, is_stale, newer_copy, record_on};
+use super::{NewerCopy, has_rejoined_with_copy, is_stale, newer_copy, record_on};
 
 /// The epoch of a cluster that was never recovered.
 const FIRST_EPOCH: u64 = 1;
@@ -21,7 +21,7 @@ pub(super) fn epoch_to_record(claim: &Claim) -> u64 {
 /// Whether only an operator may give up a resumed copy. The replication group decides for a
 /// replicated volume.
 pub(super) fn needs_operator(view: &State, claim: &Claim) -> bool {
-    is_protected(view, claim) && view.replication_group_of(&claim.volume).is_none()
+    claim.pinned && view.replication_group_of(&claim.volume).is_none()
 }
 
 /// Whether the claimed copy was resumed, and its node has not heard of a newer copy elsewhere.

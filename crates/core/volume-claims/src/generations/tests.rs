@@ -6,10 +6,9 @@ use std::time::Duration;
 use cluster_state::{Action, Key, Step};
 use test_state::specs::{self, EditSpec};
 use test_state::{World, mounts, node_id as node};
-use types::claim::VolumePolicy;
 use types::entropy::SeededEntropy;
 use types::generation::{ReportedGenerations, is_origin, is_restored, is_same_claim};
-use types::{ClaimId, Cluster, Meta, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState};
+use types::{ClaimId, Meta, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState};
 
 use super::*;
 
@@ -99,6 +98,7 @@ impl Copies {
                 empty: std::collections::BTreeSet::new(),
                 unnamed: std::collections::BTreeSet::new(),
                 network_mounts: std::collections::BTreeSet::new(),
+                paths: std::collections::BTreeMap::new(),
                 is_disk_full: false,
                 replication: <_>::default(),
                 generations: ReportedGenerations {
@@ -341,12 +341,11 @@ fn a_new_claim_does_not_revive_the_copy_that_a_move_has_left() {
 #[test]
 fn a_failover_starts_a_new_generation_and_a_new_origin() {
     let mut world = Copies::new();
-    let mut cluster = Cluster::clone(world.state.cluster().unwrap());
-    cluster.volume_policy = VolumePolicy::Warn;
-    world.write([Action::Update(cluster.into())]);
+    world.write([Action::Update(Claim { pinned: false, ..world.claim() }.into())]);
     let (before, state) = (world.claim(), world.state.clone());
     let task = state.tasks().get(TaskId::MIN).unwrap();
-    let (all, mut entropy) = (crate::uses(&state, task), SeededEntropy::new(1));
+    let (mut all, mut entropy) = (crate::uses(&state, task), SeededEntropy::new(1));
+    all[0].waits = false;
     let step = crate::claim_step(&state, task, &all, node(2), &mut entropy);
     world.commit(vec![step]);
     assert!(world.claim().generation.number > before.generation.number);

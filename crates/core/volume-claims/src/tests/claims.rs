@@ -45,18 +45,6 @@ fn a_successor_waits_for_the_end_of_a_task_that_shares_its_copy() {
 }
 
 #[test]
-fn without_pinning_a_failover_records_where_the_data_was() {
-    let mut world = Pinning::with_policy(VolumePolicy::Warn);
-    let db = world.service("db", 1, &["data"]);
-    let first = world.run(db, 1, 1);
-    world.end(&first, TaskState::Shutdown);
-    assert_eq!(world.required(db, 1), None);
-    world.run(db, 1, 2);
-    let claim = world.state.claim("data", 1).unwrap();
-    assert_eq!((claim.node, &claim.left_on[..]), (node(2), &[node(1)][..]));
-}
-
-#[test]
 fn a_replica_that_fails_over_does_not_take_a_single_copy_along() {
     let mut world = Pinning::new();
     let db = world.service("db", 1, &["data,copies=one"]);

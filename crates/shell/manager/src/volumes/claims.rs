@@ -122,17 +122,6 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
         Ok(Response::new(pb::ReportVolumeDeletionResponse {}))
     }
 
-    async fn set_policy(
-        &self,
-        request: Request<pb::SetVolumePolicyRequest>,
-    ) -> Reply<pb::SetVolumePolicyResponse> {
-        let policy = pb::VolumePolicy::try_from(request.get_ref().policy)
-            .map_err(|_| Status::invalid_argument("unknown volume policy"))?;
-        let set = |draft: &mut _| volume::set_policy(draft, policy.into());
-        self.control.edit(set).await?;
-        Ok(Response::new(pb::SetVolumePolicyResponse {}))
-    }
-
     async fn report(
         &self,
         request: Request<pb::ReportVolumesRequest>,

@@ -175,6 +175,7 @@ impl World {
             empty: empty.cloned().collect(),
             unnamed: BTreeSet::new(),
             network_mounts: BTreeSet::new(),
+            paths: std::collections::BTreeMap::new(),
             is_disk_full: false,
             generations: ReportedGenerations {
                 epoch: state.epoch(),

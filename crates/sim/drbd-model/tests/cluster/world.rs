@@ -7,7 +7,6 @@ use cluster_state::{Action, Change, Commit, Diff, Resume, State, Step};
 use drbd_model::{Bug, Dice, Fleet, TICK, Violation};
 use leadership::{Pipeline, stages};
 use test_cluster::{Leader, TestCluster, cluster_object, overlay_engine, ready_node};
-use types::claim::VolumePolicy;
 use types::id::ReplicationGroupId;
 use types::node::NodeDescription;
 use types::replication::{GroupPhase, MemberStage, Replication, ReplicationGroup, SIZE_MIN};
@@ -108,10 +107,7 @@ impl World {
             replicated: Replication::Size(SIZE_MIN),
             is_shown,
         };
-        let cluster = Cluster {
-            volume_policy: VolumePolicy::Pin,
-            ..cluster_object(ClusterId::random(&mut world.dice))
-        };
+        let cluster = Cluster { ..cluster_object(ClusterId::random(&mut world.dice)) };
         world.commit(Action::Create(cluster.into()));
         for at in 0..3 + world.dice.below(2) {
             let description = NodeDescription {

@@ -211,7 +211,7 @@ impl World {
         // A copy that the cluster cannot ask about counts only if this node has heard of it.
         let own = self.copies.disks.get(&claim.node).and_then(|d| d.get(&key));
         let is_known = is_member(state, later.node) || own.is_some_and(|own| !own.is_current);
-        if later.node != claim.node && is_known && claim.pinned && state.pins_volumes() {
+        if later.node != claim.node && is_known && claim.pinned {
             let (volume, here, there) = (&claim.volume, claim.node, later.node);
             let text = format!(
                 "a task starts on {here} in generation {generation}, but volume {volume} went to \
@@ -237,7 +237,7 @@ impl World {
         };
         let own = state.inventories().get(new.node);
         let was_in_use = own.is_some_and(|i| i.generations.in_use.contains(&new.volume));
-        let may_skip = was_in_use || !(new.pinned && state.pins_volumes());
+        let may_skip = was_in_use || !new.pinned;
         let is_skipped =
             !is_member(&state, last.node) || (state.is_node_lost(last.node) && may_skip);
         if is_unconfirmed && new.generation.epoch == state.epoch() && is_skipped {

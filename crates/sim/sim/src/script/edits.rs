@@ -6,7 +6,6 @@ use std::time::Duration;
 use cluster_state::{Draft, State};
 use control::service::{self, ServiceUpdate};
 use control::{ControlError, cluster as settings, config, network, secret};
-use types::claim::VolumePolicy;
 use types::cluster::{CLUSTER_NAME, CaConfig};
 use types::container::{
     ConfigReference, ConfigTarget, FileTarget, Mount, MountKind, PullOptions, SecretReference,
@@ -105,11 +104,6 @@ pub(crate) fn create(
         compete(&mut spec, rng);
     }
     mount_volume(&mut spec, number);
-    if number.is_multiple_of(2) {
-        // Ignore a rejection. Pinning cannot be enabled while a task runs on a node other than the
-        // one that its volume is claimed on.
-        let _refused = control::volume::set_policy(draft, VolumePolicy::Pin);
-    }
     service::create(draft, spec, now, rng).map(drop)
 }
 

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use cluster_state::{Draft, State};
-use types::claim::{COPIES_LABEL, Copies, VolumePolicy};
+use types::claim::{COPIES_LABEL, Copies};
 use types::container::{Mount, MountKind, VolumeOptions};
 use types::ingress::IngressSettings;
 use types::replication::REPLICATED_LABEL;
@@ -53,12 +53,6 @@ pub(crate) fn edit(
                 continue;
             }
         });
-    }
-    let volume_keys = [" volume=", " one-copy=", " replicated="];
-    if volume_keys.iter().any(|key| text.contains(key))
-        && let Err(refusal) = control::volume::set_policy(draft, VolumePolicy::Pin)
-    {
-        return Ok(Err(refusal));
     }
     if text.contains(" route=")
         && let Err(refusal) = enable_ingress(draft, rng)

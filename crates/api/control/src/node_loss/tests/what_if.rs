@@ -106,16 +106,6 @@ fn each_service_moves_waits_stops_or_has_no_room() {
 }
 
 #[test]
-fn without_pinning_a_service_leaves_its_data_behind() {
-    let mut world = World::new();
-    world.deploy_on(2, service("db", &["data"]));
-    let unpinned = world.edit(|draft, _| volume::set_policy(draft, VolumePolicy::Warn));
-    unpinned.unwrap();
-    let impact = world.loss_of(2, &managers(&[true]));
-    assert_eq!(outcomes(&impact), [("db", Outcome::MovesWithoutData, 1)]);
-}
-
-#[test]
 fn nothing_moves_without_a_quorum() {
     let mut world = World::new();
     world.deploy_on(1, service("web", &[]));

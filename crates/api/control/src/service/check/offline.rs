@@ -1,7 +1,6 @@
 //! Checks changes without a cluster, for a dry run that reaches no manager.
 
 use cluster_state::{Action, Draft, State};
-use types::claim::VolumePolicy;
 use types::{Cluster, ClusterId, ClusterSpec, Timestamp};
 
 use super::{Checker, Result};
@@ -17,7 +16,6 @@ impl Checker {
     pub fn offline(now: Timestamp) -> Result<Self> {
         let cluster = Cluster {
             feature_level: types::level::NEWEST,
-            volume_policy: VolumePolicy::Pin,
             ..Cluster::new(ClusterId::MIN, ClusterSpec::default())
         };
         let mut draft = Draft::new(&State::default(), now);
@@ -30,7 +28,7 @@ impl Checker {
 #[cfg(test)]
 mod tests {
     use types::backup::label::TARGET;
-    use types::claim::{COPIES_LABEL, EXCLUSIVE_LABEL, PIN_LABEL};
+    use types::claim::{COPIES_LABEL, PIN_LABEL};
     use types::container::{Mount, MountKind, VolumeOptions};
     use types::replication::REPLICATED_LABEL;
     use types::{Annotations, ServiceSpec};
@@ -46,10 +44,9 @@ mod tests {
     }
 
     /// A checker for a cluster that was reached, and has neither nodes nor backup targets.
-    fn online(volume_policy: VolumePolicy) -> Checker {
+    fn online() -> Checker {
         let cluster = Cluster {
             feature_level: types::level::NEWEST,
-            volume_policy,
             ..Cluster::new(ClusterId::MIN, ClusterSpec::default())
         };
         Checker::new(&test_state::state_with(NOW, [cluster.into()]), NOW)
@@ -85,16 +82,6 @@ mod tests {
     }
 
     #[test]
-    fn only_a_cluster_without_pinning_warns_that_a_volume_is_not_pinned() {
-        for label in [(COPIES_LABEL, "one"), (PIN_LABEL, "true"), (EXCLUSIVE_LABEL, "true")] {
-            assert_eq!(check(offline(), &["db"], &[label]), pb::CheckChangesResponse::default());
-
-            let answer = check(online(VolumePolicy::Warn), &["db"], &[label]);
-            assert!(answer.warnings.concat().contains("is not pinned until"), "{answer:?}");
-        }
-    }
-
-    #[test]
     fn nodes_and_backup_targets_are_assumed_only_offline() {
         for (label, refusal) in [
             ((TARGET, "offsite"), "backup target \"offsite\""),
@@ -102,7 +89,7 @@ mod tests {
         ] {
             assert_eq!(check(offline(), &["db"], &[label]), pb::CheckChangesResponse::default());
 
-            let answer = check(online(VolumePolicy::Pin), &["db"], &[label]);
+            let answer = check(online(), &["db"], &[label]);
             assert!(answer.refusals.concat().contains(refusal), "{answer:?}");
         }
     }

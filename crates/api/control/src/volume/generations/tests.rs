@@ -2,7 +2,6 @@
 
 use cluster_state::Object;
 use test_state::{node_id, state_with};
-use types::claim::VolumePolicy;
 use types::entropy::SeededEntropy;
 use types::generation::CopyRecord;
 use types::{ClaimId, ClusterId, ClusterSpec, Node, NodeSpec};
@@ -45,7 +44,6 @@ fn report_old_copy(draft: &mut Draft, resumed_in: u64) -> bool {
 fn confirmed_claim() -> Draft {
     let mut cluster = Cluster::new(ClusterId::MIN, ClusterSpec::default());
     cluster.feature_level = types::level::NEWEST;
-    cluster.volume_policy = VolumePolicy::Pin;
     let mut moved = Claim::new(ClaimId::MIN, "db", FIRST_COPY, node_id(CLAIMED));
     moved.pinned = true;
     moved.created = true;

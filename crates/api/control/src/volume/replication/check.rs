@@ -180,12 +180,6 @@ fn check_new_group(state: &State, task: &Task, size: u64, grows: bool) -> Result
             "add or promote managers, so that a quorum survives the loss of a machine",
         );
     }
-    if !state.pins_volumes() {
-        return refuse(
-            "a replicated volume needs volume pinning",
-            "run `swarmctl cluster update --volumes pin`",
-        );
-    }
 
     let service = task.service_id.unwrap_or(ServiceId::MAX);
     let mut groups = Groups::of(state);

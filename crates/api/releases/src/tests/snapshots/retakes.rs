@@ -50,7 +50,6 @@ fn a_restart_takes_a_snapshot_again_only_before_its_capture() {
 fn a_snapshot_waits_for_a_node_that_goes_down_before_or_after_the_capture() {
     for is_captured in [false, true] {
         let mut shop = Shop::with_data(&[db(1)]);
-        shop.0.write(|draft, _| control::volume::set_policy(draft, VolumePolicy::Pin)).unwrap();
         shop.start(&[db(2)]);
         shop.work_until_swapping();
         if is_captured {

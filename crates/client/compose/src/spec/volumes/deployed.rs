@@ -12,7 +12,7 @@ use types::claim::FormerWriter;
 use types::container::{Mount, MountKind};
 use types::naming::RESOLVE_STARTING_LABEL;
 use types::seed::DIRECTORY_LABEL;
-use types::{image_volume, shared_network};
+use types::{host_path, image_volume, shared_network};
 use wire::api::task_spec::Runtime;
 use wire::api::{ContainerSpec, ServiceSpec, mount, secret_reference};
 
@@ -51,6 +51,8 @@ pub(crate) struct Deployed {
     unmounted_roots: Vec<PathBuf>,
     /// The names of the volumes that nodes have.
     volumes: BTreeSet<String>,
+    /// The directories at which nodes have mounted network file systems.
+    network_mounts: Vec<String>,
     /// The content of the services' [`SOURCES_LABEL`].
     meanings: Meanings,
     /// The host paths of the services without that label, by the names of the services.
@@ -84,6 +86,12 @@ impl Project {
             .filter_map(|name| super::roots::root_named(self, name))
             .collect();
         self.deployed.volumes = names;
+    }
+
+    /// Tells the conversion where nodes have mounted network file systems. It must follow
+    /// [`Self::set_deployed`].
+    pub fn set_network_mounts(&mut self, directories: Vec<String>) {
+        self.deployed.network_mounts = directories;
     }
 
     /// Tells the conversion how services that are gone have used those volumes. It must follow
@@ -215,6 +223,14 @@ impl Deployed {
     /// Returns whether the volume of a project path is mounted, or exists on a node.
     pub(crate) fn has_volume(&self, name: &str) -> bool {
         self.mounts_volume(name) || self.volumes.contains(name)
+    }
+
+    /// Returns whether a converted host path is on a network file system. One that already has a
+    /// volume does not count, because its claim and its backups would end.
+    pub(super) fn is_network_path(&self, mount: &Mount) -> bool {
+        let is_mounted =
+            |path: &str| self.network_mounts.iter().any(|outer| host_path::contains(outer, path));
+        mount.host_path().is_some_and(is_mounted) && !self.has_volume(&mount.source)
     }
 
     /// Returns the remembered sources whose host paths a service still writes to.

@@ -10,6 +10,7 @@ use types::container::{Mount, MountKind};
 use types::members::{self, Members};
 use types::replication::Replication;
 use types::shared_network::{self, Role};
+use wire::api::port_config::PublishMode;
 use wire::api::service_spec::Mode;
 use wire::api::task_spec::Runtime;
 use wire::api::{self, ServiceSpec};
@@ -62,6 +63,7 @@ pub(super) fn record(builder: &mut Builder<'_>, item: &Field<'_>, pairs: &Pairs)
         let declared = Declared {
             path: item.path.clone(),
             settings: Settings::of_mount(builder.context, item)?,
+            is_network_path: bind.is_some() && deployed.is_network_path(&mount),
             bind,
             volume,
             mount,
@@ -227,6 +229,7 @@ pub(super) fn kind_of(spec: &ServiceSpec) -> ServiceKind {
 
 fn uses<'a>(service: &'a Service, deployed: &'a [Mount]) -> impl Iterator<Item = Use<'a>> {
     let ServiceKind { is_global, is_member, has_replicas, .. } = kind_of(&service.spec);
+    let is_one_per_node = has_replicas && !is_member && allows_one_per_node(&service.spec);
     let unit = namespace_owner(&service.spec).unwrap_or(&service.name);
 
     service.places.iter().map(move |placed| Use {
@@ -235,8 +238,17 @@ fn uses<'a>(service: &'a Service, deployed: &'a [Mount]) -> impl Iterator<Item =
         is_global,
         is_member,
         has_replicas,
+        is_one_per_node,
         deployed,
     })
+}
+
+/// Whether a limit or a port in host mode keeps two tasks of a spec off the same node.
+fn allows_one_per_node(spec: &ServiceSpec) -> bool {
+    let placement = spec.task.as_ref().and_then(|task| task.placement.as_ref());
+    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    placement.is_some_and(|placement| placement.max_replicas == 1)
+        || ports.any(|port| port.publish_mode() == PublishMode::Host && port.published_port != 0)
 }
 
 fn namespace_owner(spec: &ServiceSpec) -> Option<&str> {

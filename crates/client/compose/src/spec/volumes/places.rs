@@ -9,7 +9,8 @@
 //! 1. The `x-copies` and `x-pin` keys of its place.
 //! 2. The keys of the nearest host path above it.
 //! 3. The `x-copies` key of the project.
-//! 4. The default: one copy for `compose up`, and Swarm's placement for `stack deploy`.
+//! 4. The default, which is one copy. `compose up` states it in a label, so that a host path can be
+//!    backed up and moved. A deployed mount keeps its form, because a change replaces the tasks.
 //!
 //! A read-only mount then follows the writers of its place. A global service is never pinned. See
 //! `design/volumes.md`.
@@ -33,7 +34,7 @@ use crate::error::{ComposeError, Result};
 /// What applies to all places of a project.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Defaults {
-    /// Whether a place has a single copy in the cluster by default, as under `docker compose`.
+    /// Whether a new place gets the label of a single copy by default.
     pub is_compose: bool,
     pub settings: Settings,
     /// What the top-level `x-replicated` asks for.
@@ -52,6 +53,8 @@ pub(crate) struct Declared {
     pub volume: Pairs,
     /// The parsed form of `volume`.
     pub mount: Mount,
+    /// Whether it is a host path on a network file system, and has never been pinned.
+    pub is_network_path: bool,
 }
 
 /// One mount of a place, and what matters about its service.
@@ -64,6 +67,8 @@ pub(super) struct Use<'a> {
     pub is_member: bool,
     /// Whether the service has several replicas, or may get them from the autoscaler.
     pub has_replicas: bool,
+    /// Whether a node may run only one of several replicas.
+    pub is_one_per_node: bool,
     /// The mounts that the service has in the cluster now.
     pub deployed: &'a [Mount],
 }
@@ -84,10 +89,8 @@ enum Placement {
     Labelled(Copies),
     /// As `x-pin` alone says.
     Pin(bool),
-    /// As in Docker Swarm, because the service is already deployed that way.
-    Kept,
-    /// As in Docker Swarm.
-    Swarm,
+    /// As the leader decides for a mount without labels.
+    Unlabelled,
 }
 
 const ONE_COPY: Placement = Placement::Labelled(Copies::One);
@@ -150,8 +153,13 @@ impl Use<'_> {
             || paths.is_some_and(|(path, other)| host_path::overlaps(path, other))
     }
 
-    /// Whether the service already uses this place with Swarm's placement. Its copies may differ,
-    /// so only the user can turn them into one.
+    /// Whether the service already mounts this place with the label of a single copy.
+    fn is_deployed_as_one(&self) -> bool {
+        let mut deployed = self.deployed.iter();
+        deployed.any(|old| old.source == self.mount().source && old.copies() == Some(Copies::One))
+    }
+
+    /// Whether the service already mounts this place without labels.
     fn is_deployed_unlabelled(&self) -> bool {
         self.deployed.iter().any(|old| match old.kind {
             MountKind::Bind => {
@@ -196,16 +204,14 @@ impl Model<'_> {
     /// The placement of a mount, without regard to who else writes to the place.
     fn own_placement(&self, usage: &Use<'_>) -> Placement {
         if usage.is_global {
-            return Placement::Swarm;
+            return Placement::Unlabelled;
         }
         self.chosen_placement(usage).unwrap_or_else(|| self.default_placement(usage))
     }
 
     fn default_placement(&self, usage: &Use<'_>) -> Placement {
-        // Names with templates already say which replica or node they belong to.
-        let is_special = usage.mount().is_network_storage() || usage.mount().source.contains("{{");
-        if is_special {
-            return Placement::Swarm;
+        if is_special(usage.mount()) {
+            return Placement::Unlabelled;
         }
 
         let project = self.defaults.settings.copies.map(Placement::Labelled);
@@ -214,13 +220,17 @@ impl Model<'_> {
         }
 
         if self.needs_claim(usage) {
+            return ONE_COPY;
+        }
+
+        let wants_backups = self.defaults.settings.backup.as_ref().is_some_and(backup::is_on);
+        let is_shared = usage.declared.is_network_path && !wants_backups;
+        let has_own_copies = usage.is_one_per_node && usage.writes();
+        let gets_label = self.defaults.is_compose && !usage.is_deployed_unlabelled();
+        if !is_shared && !has_own_copies && (gets_label || usage.is_deployed_as_one()) {
             ONE_COPY
-        } else if !self.defaults.is_compose {
-            Placement::Swarm
-        } else if usage.is_deployed_unlabelled() {
-            Placement::Kept
         } else {
-            ONE_COPY
+            Placement::Unlabelled
         }
     }
 
@@ -241,7 +251,10 @@ impl Model<'_> {
         match self.own_placement(writer) {
             Placement::Labelled(copies) => copies == Copies::One,
             Placement::Pin(pin) => pin && !writer.has_replicas,
-            Placement::Kept | Placement::Swarm => false,
+            Placement::Unlabelled => {
+                writer.is_deployed_unlabelled()
+                    && !(writer.is_global || writer.is_one_per_node || is_special(writer.mount()))
+            }
         }
     }
 
@@ -272,21 +285,14 @@ impl Model<'_> {
             return own_placement;
         }
 
-        if own_placement == Placement::Kept && reader.is_bind() && can_follow_writer {
-            return ONE_COPY;
-        }
-        if own_placement != ONE_COPY || can_follow_writer || self.follows_kept_writer(reader) {
+        if own_placement != ONE_COPY || can_follow_writer {
             return own_placement;
         }
 
         // There is no single copy to follow. A host path that nobody writes to is the same on
         // every node.
         let has_writers = self.writers(reader).next().is_some();
-        if reader.is_bind() || has_writers { Placement::Swarm } else { ONE_COPY }
-    }
-
-    fn follows_kept_writer(&self, usage: &Use<'_>) -> bool {
-        self.writers(usage).any(|writer| self.own_placement(writer) == Placement::Kept)
+        if reader.is_bind() || has_writers { Placement::Unlabelled } else { ONE_COPY }
     }
 
     /// Whether the keys of a place's mounts or of its volume allow several writers.
@@ -324,9 +330,10 @@ impl Model<'_> {
                 let is_spread = match placement {
                     Placement::Labelled(copies) => copies != Copies::One,
                     Placement::Pin(pin) => !pin,
-                    Placement::Kept | Placement::Swarm => false,
+                    Placement::Unlabelled => false,
                 };
                 let is_sole = placement == ONE_COPY
+                    || (placement == Placement::Unlabelled && !other.is_one_per_node)
                     || !other.has_replicas
                     || other.mount().source.contains(SLOT_TEMPLATE);
                 PlacedUse { usage: other, has_one_copy: is_sole && !is_spread, is_spread }
@@ -360,7 +367,7 @@ impl Model<'_> {
         let is_converted = match placement {
             Placement::Labelled(Copies::One) | Placement::Pin(true) => true,
             Placement::Labelled(_) | Placement::Pin(false) => usage.writes(),
-            Placement::Kept | Placement::Swarm => false,
+            Placement::Unlabelled => false,
         };
         let pairs = match &usage.declared.bind {
             Some(bind) if !is_converted => bind.clone(),
@@ -473,14 +480,10 @@ impl Model<'_> {
         }
 
         let warning = match placement {
-            Placement::Kept | Placement::Swarm
+            Placement::Unlabelled
                 if usage.is_bind() && usage.writes() && self.is_multi_writer(usage) =>
             {
-                "x-multi-writer has no effect on a host path that is not pinned; set x-copies"
-            }
-            Placement::Kept if !usage.is_bind() && has_device(usage.mount()) => {
-                "this volume was deployed without a claim, so each node has its own; set x-copies \
-                 to one or per-node"
+                "x-multi-writer has no effect on a plain bind mount; set x-copies"
             }
             Placement::Pin(true)
                 if self.defaults.is_compose && usage.has_replicas && can_split(usage) =>
@@ -512,6 +515,12 @@ impl Model<'_> {
     }
 }
 
+/// Whether a volume is on network storage, or has a template that says which replica or node it
+/// belongs to.
+fn is_special(mount: &Mount) -> bool {
+    mount.is_network_storage() || mount.source.contains("{{")
+}
+
 /// Whether a mount gets the backup labels of another mount of its place. Every writer does, so that
 /// the backups outlive a rollback that removes the other mount. A dump is the exception, because it
 /// runs in the service that has the labels.
@@ -529,23 +538,16 @@ fn is_claimed(mount: &Mount, placement: Placement) -> bool {
             copies != Copies::Shared && mount.volume_flag(PIN_LABEL) != Some(false)
         }
         Placement::Pin(pin) => pin,
-        Placement::Kept | Placement::Swarm => {
-            !mount.is_network_storage() && mount.local_options().is_none()
-        }
+        Placement::Unlabelled => !mount.is_network_storage() && mount.local_options().is_none(),
     }
 }
 
-/// Whether a volume is a tmpfs or a disk. The leader itself warns of host paths.
-fn has_device(mount: &Mount) -> bool {
-    mount.local_options().is_some() && mount.host_path().is_none()
-}
-
-/// Whether Swarm's placement can give the tasks of one service different data.
+/// Whether `x-pin: true` can give the tasks of one service different data.
 fn can_split(usage: &Use<'_>) -> bool {
     let mount = usage.mount();
     match mount.host_path() {
         Some(_) => usage.writes(),
-        None => usage.has_replicas && !mount.is_network_storage() && !mount.source.contains("{{"),
+        None => usage.has_replicas && !is_special(mount),
     }
 }
 

@@ -104,11 +104,12 @@ fn a_prepared_directory_attracts_tasks_unless_something_else_decides() {
 
 #[test]
 fn a_task_that_may_miss_its_data_gets_a_warning() {
+    let global = ServiceSpec { mode: types::ServiceMode::Global, ..reader(PATH, &[]) };
     for (spec, contents, is_here, part) in [
         (writer(&[]), &[Missing; 3][..], true, "only on this machine"),
         (writer(&[]), &[Missing; 2], false, "has data on node n3, so"),
         (reader(PATH, &[]), &[Missing; 3], true, "on this machine, but not on nodes n1, n2, n3"),
-        (reader(PATH, &[]), &[File, Empty, File], false, "but not on node n2,"),
+        (global, &[File, Empty, File], false, "but not on node n2,"),
         (reader(PATH, &[]), &[], true, "but perhaps not"),
     ] {
         let (hosts, warning) = conclude(spec, &[], contents, is_here);
@@ -122,6 +123,7 @@ fn a_task_that_finds_what_it_would_find_here_gets_no_warning() {
     for (spec, contents, is_here) in [
         (writer(&[]), [Missing; 3], false),
         (reader(PATH, &[]), [Directory; 3], true),
+        (reader(PATH, &[]), [File, Empty, Missing], true),
         (on_n1, [File, Missing, Missing], true),
         (reader("/etc/localtime", &[]), [Missing; 3], true),
     ] {

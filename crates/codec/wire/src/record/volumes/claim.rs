@@ -107,6 +107,11 @@ impl From<v1::FormerWriter> for FormerWriter {
 }
 
 pub(crate) fn inventory(inventory: &Inventory) -> v1::InventoryRecord {
+    let paths = |is_found: bool| {
+        let matching = inventory.paths.iter().filter(|(_, has_files)| **has_files == is_found);
+        matching.map(|(path, _)| path.clone()).collect()
+    };
+
     v1::InventoryRecord {
         node_id: id_bytes(inventory.id.to_bytes()),
         meta: meta(&inventory.meta),
@@ -115,6 +120,8 @@ pub(crate) fn inventory(inventory: &Inventory) -> v1::InventoryRecord {
         empty: inventory.empty.iter().cloned().collect(),
         unnamed: inventory.unnamed.iter().cloned().collect(),
         network_mounts: inventory.network_mounts.iter().cloned().collect(),
+        found_paths: paths(true),
+        missing_paths: paths(false),
         disk_full: inventory.is_disk_full,
         copies: records(&inventory.generations.records),
         epoch: inventory.generations.epoch,
@@ -131,6 +138,9 @@ pub(crate) fn inventory(inventory: &Inventory) -> v1::InventoryRecord {
 }
 
 pub(crate) fn read_inventory(record: v1::InventoryRecord) -> Result<Inventory> {
+    let found = record.found_paths.into_iter().map(|path| (path, true));
+    let missing = record.missing_paths.into_iter().map(|path| (path, false));
+
     Ok(Inventory {
         id: id("node_id", &record.node_id, NodeId::from_bytes)?,
         meta: read_meta(record.meta)?,
@@ -139,6 +149,7 @@ pub(crate) fn read_inventory(record: v1::InventoryRecord) -> Result<Inventory> {
         empty: record.empty.into_iter().collect(),
         unnamed: record.unnamed.into_iter().collect(),
         network_mounts: record.network_mounts.into_iter().collect(),
+        paths: found.chain(missing).collect(),
         is_disk_full: record.disk_full,
         generations: ReportedGenerations {
             epoch: record.epoch,
