@@ -12,7 +12,7 @@ const DATABASE: &str = r#"
 services:
   db:
     <<: *postgres
-    ports: [{target: 5432, published: 5432, mode: host}]
+    ports: [{target: 5432, published: 5432, mode: host, host_ip: 0.0.0.0}]
     volumes: ["data:/data"]
 volumes:
   data: {x-exclusive: true}

@@ -165,7 +165,10 @@ fn service_summary(state: &State, tasks: &ServiceTasks<'_>, now: Timestamp) -> p
         .attachments()
         .iter()
         .filter_map(|attachment| state.attached_network(&attachment.target));
-    let ports = overlay::reach::effective_ports(service);
+    let ports = match &service.endpoint {
+        Some(endpoint) => overlay::reach::effective_ports(&service.spec, endpoint),
+        None => Vec::new(),
+    };
     let run = service.job_status.map(|job| job.iteration);
     let is_of_run = |task: &&&Task| run.is_some() && task.job_iteration == run;
     let schedule = spec

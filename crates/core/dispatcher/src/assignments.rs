@@ -273,6 +273,7 @@ fn prepare_for_agent(
     crate::failover::mark_failover(view, &mut sent);
     mark_first_start(view, &mut sent);
     mark_co_writers(view, &mut sent);
+    crate::host_ports::limit_to_localhost(view, &mut sent);
     crate::copies::rank_below_production(view, &mut sent);
     sent
 }

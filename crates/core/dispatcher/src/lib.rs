@@ -15,6 +15,7 @@ mod dispatcher;
 mod error;
 mod failover;
 mod first_start;
+mod host_ports;
 mod image_fallback;
 mod image_volumes;
 mod input;

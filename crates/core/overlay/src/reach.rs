@@ -1,7 +1,7 @@
 //! Decides where the ports are open that a compose file leaves to the defaults.
 //!
-//! `compose up` lists such ports in two service labels ([`types::port_set`]), so that a change
-//! replaces no task. [`PortDefaults`] has the rules that follow from a spec alone, and
+//! `compose up` lists such ports in service labels ([`types::port_set`]), so that a change
+//! replaces no task of the mesh. [`PortDefaults`] has the rules that follow from a spec alone, and
 //! [`ServiceReach`] adds those that depend on the cluster. The routing mesh, the report of a deploy
 //! and the check for harmful changes all ask them. See "Where a port is open" in
 //! `design/networks.md`.
@@ -12,11 +12,13 @@ use std::{fmt, iter};
 
 use cluster_state::State;
 use types::port_scope::{Bind, PortScope};
-use types::port_set::{LABEL_PREFIX, PortSet, WITHOUT_ADDRESS_LABEL, WITHOUT_MODE_LABEL};
+use types::port_set::{
+    LABEL_PREFIX, OF_DATABASES_LABEL, PortSet, WITHOUT_ADDRESS_LABEL, WITHOUT_MODE_LABEL,
+};
 use types::route::Route;
 use types::route::middleware::is_protection;
-use types::service::{PortConfig, Protocol, PublishMode};
-use types::{Node, NodeId, Service, ServiceId, ServiceSpec, Task};
+use types::service::{Endpoint, PortConfig, Protocol, PublishMode};
+use types::{Node, NodeId, ServiceId, ServiceSpec, Task};
 use volume_claims::databases::is_database;
 
 /// The maximum number of nodes that a message names.
@@ -25,7 +27,7 @@ const NAMES_MAX: usize = 5;
 /// Why a port is open only on localhost, on every node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Confinement {
-    /// The service has the image of a well-known database.
+    /// It leads to a well-known database: the service, or one that shares its network namespace.
     Database,
     /// The port would bypass the protection of the route with this address.
     Route(String),
@@ -78,14 +80,10 @@ pub fn has_defaults(spec: &ServiceSpec) -> bool {
     spec.annotations.labels.keys().any(|key| key.starts_with(LABEL_PREFIX))
 }
 
-/// Returns the allocated ports of a service, in which those that are open only on localhost have
-/// that address.
-pub fn effective_ports(service: &Service) -> Vec<PortConfig> {
-    let Some(endpoint) = &service.endpoint else {
-        return Vec::new();
-    };
-
-    let defaults = PortDefaults::of(&service.spec);
+/// Returns the allocated ports, in which those that a spec opens only on localhost have that
+/// address.
+pub fn effective_ports(spec: &ServiceSpec, endpoint: &Endpoint) -> Vec<PortConfig> {
+    let defaults = PortDefaults::of(spec);
     let mut ports = endpoint.ports.clone();
     for (port, asked) in iter::zip(&mut ports, &endpoint.spec.ports) {
         if defaults.confinement(asked).is_some() {
@@ -95,8 +93,22 @@ pub fn effective_ports(service: &Service) -> Vec<PortConfig> {
     ports
 }
 
+/// Returns the ports in mode host that a spec opens only on localhost. The engine binds such a port
+/// when it creates a container, so a change of this list needs a new task.
+pub fn confined_host_ports(spec: &ServiceSpec) -> Vec<&PortConfig> {
+    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let mut host_ports: Vec<_> =
+        ports.filter(|port| port.publish_mode == PublishMode::Host).collect();
+
+    if !host_ports.is_empty() {
+        let defaults = PortDefaults::of(spec);
+        host_ports.retain(|port| defaults.confinement(port).is_some());
+    }
+    host_ports
+}
+
 /// Returns the name that binds a port to localhost, on the nodes that its constraints choose.
-pub fn localhost_name(port: &PortConfig) -> String {
+pub(crate) fn localhost_name(port: &PortConfig) -> String {
     let bind = Bind::Address(Ipv4Addr::LOCALHOST.into());
     let scope = PortScope { bind, ..port.scope().unwrap_or_default() };
     scope.name().unwrap_or_else(|_| types::service::LOCALHOST_PORT.to_owned())
@@ -108,6 +120,7 @@ pub struct PortDefaults<'a> {
     spec: &'a ServiceSpec,
     without_address: PortSet,
     without_mode: PortSet,
+    of_databases: PortSet,
 }
 
 impl<'a> PortDefaults<'a> {
@@ -120,6 +133,7 @@ impl<'a> PortDefaults<'a> {
             spec,
             without_address: read(WITHOUT_ADDRESS_LABEL),
             without_mode: read(WITHOUT_MODE_LABEL),
+            of_databases: read(OF_DATABASES_LABEL),
         }
     }
 
@@ -130,7 +144,9 @@ impl<'a> PortDefaults<'a> {
 
     /// Returns whether the file does not choose the nodes for a port of the spec.
     pub fn lacks_mode(&self, asked: &PortConfig) -> bool {
-        is_listed(&self.without_mode, asked) && !asked.is_scoped()
+        asked.publish_mode == PublishMode::Ingress
+            && is_listed(&self.without_mode, asked)
+            && !asked.is_scoped()
     }
 
     /// Returns why a port of the spec is open only on localhost, if it is.
@@ -138,7 +154,7 @@ impl<'a> PortDefaults<'a> {
         if !self.lacks_address(asked) {
             return None;
         }
-        if is_database(self.spec) {
+        if is_database(self.spec) || is_listed(&self.of_databases, asked) {
             return Some(Confinement::Database);
         }
         self.bypassed_route(asked).map(|route| Confinement::Route(route.address()))
@@ -159,10 +175,9 @@ impl<'a> PortDefaults<'a> {
     }
 }
 
-/// A label may outlast its port, so it says nothing about one that has an address or a mode.
+/// A label may outlast its port, so it says nothing about one that has an address.
 fn is_listed(set: &PortSet, asked: &PortConfig) -> bool {
-    asked.publish_mode == PublishMode::Ingress
-        && set.contains(asked.protocol, asked.published_port)
+    set.contains(asked.protocol, asked.published_port)
         && asked.scope().is_some_and(|scope| scope.bind == Bind::Any)
 }
 
@@ -212,7 +227,7 @@ impl<'a> ServiceReach<'a> {
         }
         let lacks_address = self.defaults.lacks_address(asked);
         let lacks_mode = self.defaults.lacks_mode(asked);
-        if !lacks_address && !lacks_mode {
+        if asked.publish_mode == PublishMode::Host || (!lacks_address && !lacks_mode) {
             return Reach::AsPublished;
         }
 

@@ -7,6 +7,7 @@
 #[cfg(test)]
 mod tests;
 
+use overlay::reach::confined_host_ports;
 use types::backup::label as backup;
 use types::container::{PullOptions, VolumeOptions};
 use types::members::{is_member, member_name};
@@ -37,6 +38,7 @@ impl Difference {
     pub fn between(old: &ServiceSpec, new: &ServiceSpec) -> Self {
         let endpoint = |spec: &ServiceSpec| spec.endpoint.clone().unwrap_or_default();
         if endpoint(old) != endpoint(new)
+            || confined_host_ports(old) != confined_host_ports(new)
             || old.networks != new.networks
             || changes_identity(old, new)
         {

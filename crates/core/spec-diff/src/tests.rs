@@ -134,3 +134,24 @@ fn each_change_replaces_the_tasks_that_the_manual_names() {
         }
     }
 }
+
+#[test]
+fn only_a_port_in_mode_host_needs_a_new_task_to_be_limited_to_localhost() {
+    use types::service::PublishMode::{Host, Ingress};
+
+    for (image, publish_mode, expected) in
+        [("postgres", Host, true), ("postgres", Ingress, false), ("nginx", Host, false)]
+    {
+        let port =
+            PortConfig { target_port: 1, published_port: 1, publish_mode, ..PortConfig::default() };
+        let mut open = spec(image, &[]);
+        open.endpoint = Some(EndpointSpec { ports: vec![port], ..EndpointSpec::default() });
+
+        let mut by_default = open.clone();
+        let label = types::port_set::WITHOUT_ADDRESS_LABEL.to_owned();
+        by_default.annotations.labels.insert(label, "1/tcp".to_owned());
+
+        assert_eq!(replaces_tasks(&open, &by_default), expected, "{image}");
+        assert_eq!(replaces_tasks(&by_default, &open), expected, "{image}");
+    }
+}

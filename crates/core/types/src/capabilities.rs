@@ -100,6 +100,8 @@ table! {
         StackCopies => (FEATURE, "stack-copies"),
         /// Its kernel has WireGuard, so that encryption costs little.
         KernelWireGuard => (FEATURE, "kernel-wireguard"),
+        /// It can open a port in mode host on localhost alone.
+        HostPortsOnLocalhost => (FEATURE, "host-ports-on-localhost"),
     }
 }
 
@@ -272,7 +274,7 @@ mod tests {
     use super::*;
 
     /// The entries that releases have stored and sent. Never change one.
-    const RELEASED: [(Capability, &str, &str); 20] = [
+    const RELEASED: [(Capability, &str, &str); 21] = [
         (Capability::OverlayNetworks, "Network", "swarmd"),
         (Capability::Encryption, "Network", "swarmd-wireguard"),
         (Capability::InterfaceSysctls, "Network", "swarmd-interface-sysctls"),
@@ -294,6 +296,7 @@ mod tests {
         (Capability::RunOptions, "Feature", "run-options"),
         (Capability::StackCopies, "Feature", "stack-copies"),
         (Capability::KernelWireGuard, "Feature", "kernel-wireguard"),
+        (Capability::HostPortsOnLocalhost, "Feature", "host-ports-on-localhost"),
     ];
 
     const RELEASED_FAMILIES: [(Family, &str, &str); 6] = [

@@ -17,6 +17,9 @@ pub const WITHOUT_ADDRESS_LABEL: &str = "swarmctl.ports.without-address";
 /// Lists the ports for which the file does not choose the nodes.
 pub const WITHOUT_MODE_LABEL: &str = "swarmctl.ports.without-mode";
 
+/// Lists the ports that lead to a database which shares the service's network namespace.
+pub const OF_DATABASES_LABEL: &str = "swarmctl.ports.of-databases";
+
 /// All protocols that a port can have.
 pub const PROTOCOLS: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
 

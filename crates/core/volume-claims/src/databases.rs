@@ -15,26 +15,45 @@ pub(crate) struct Family {
     images: &'static str,
     /// The programs that run a server.
     servers: &'static str,
+    /// The ports on which a server listens by default.
+    ports: &'static str,
 }
 
 const FAMILIES: [Family; 14] = [
-    Family { images: "cassandra", servers: "cassandra" },
-    Family { images: "clickhouse", servers: "clickhouse-server" },
-    Family { images: "cockroach", servers: "start start-single-node" },
-    Family { images: "couchdb", servers: "couchdb" },
-    Family { images: "elasticsearch opensearch", servers: "elasticsearch eswrapper opensearch" },
-    Family { images: "etcd", servers: "etcd" },
-    Family { images: "influxdb", servers: "influxd" },
-    Family { images: "kafka", servers: "kafka-server-start.sh" },
-    Family { images: "galera mariadb mysql percona", servers: "mariadbd mysqld mysqld_safe" },
-    Family { images: "mongo mongodb", servers: "mongod" },
+    Family { images: "cassandra", servers: "cassandra", ports: "7000 7199 9042" },
+    Family {
+        images: "clickhouse",
+        servers: "clickhouse-server",
+        ports: "8123 9000 9004 9005 9009",
+    },
+    Family { images: "cockroach", servers: "start start-single-node", ports: "8080 26257" },
+    Family { images: "couchdb", servers: "couchdb", ports: "5984" },
+    Family {
+        images: "elasticsearch opensearch",
+        servers: "elasticsearch eswrapper opensearch",
+        ports: "9200 9300",
+    },
+    Family { images: "etcd", servers: "etcd", ports: "2379 2380" },
+    Family { images: "influxdb", servers: "influxd", ports: "8086 8088 8181" },
+    Family { images: "kafka", servers: "kafka-server-start.sh", ports: "9092 9093 9094" },
+    Family {
+        images: "galera mariadb mysql percona",
+        servers: "mariadbd mysqld mysqld_safe",
+        ports: "3306 4444 4567 4568 33060",
+    },
+    Family { images: "mongo mongodb", servers: "mongod", ports: "27017 27018 27019" },
     Family {
         images: "patroni pgvector postgis postgres postgresql spilo timescaledb",
         servers: "patroni postgres postmaster",
+        ports: "5432 8008",
     },
-    Family { images: "rabbitmq", servers: "rabbitmq-server" },
-    Family { images: "keydb redis valkey", servers: "keydb-server redis-server valkey-server" },
-    Family { images: "zookeeper", servers: "zkServer.sh" },
+    Family { images: "rabbitmq", servers: "rabbitmq-server", ports: "4369 5671 5672 15672 25672" },
+    Family {
+        images: "keydb redis valkey",
+        servers: "keydb-server redis-server valkey-server",
+        ports: "6379 16379 26379",
+    },
+    Family { images: "zookeeper", servers: "zkServer.sh", ports: "2181 2888 3888" },
 ];
 
 /// Words in the last part of a mount's target that show it to hold other files than the database's.
@@ -45,10 +64,14 @@ fn has_word(words: &str, word: &str) -> bool {
     words.split(' ').any(|known| known == word)
 }
 
+pub(crate) fn family(spec: &ServiceSpec) -> Option<&'static Family> {
+    family_of_image(image_of(spec))
+}
+
 /// The last word of the image's name decides, because `postgres-exporter` and `mongo-express` are
 /// only tools.
-pub(crate) fn family(spec: &ServiceSpec) -> Option<&'static Family> {
-    let repository = image::repository(image_of(spec)).trim_end_matches("-server");
+fn family_of_image(name: &str) -> Option<&'static Family> {
+    let repository = image::repository(name).trim_end_matches("-server");
     let last_word = repository.rsplit(['/', '-', '_']).next()?;
     FAMILIES.iter().find(|family| has_word(family.images, last_word))
 }
@@ -56,6 +79,25 @@ pub(crate) fn family(spec: &ServiceSpec) -> Option<&'static Family> {
 /// Returns whether a spec has the image of a well-known database.
 pub fn is_database(spec: &ServiceSpec) -> bool {
     family(spec).is_some()
+}
+
+/// Returns the ports on which an image may listen if it is a well-known database: its usual ones,
+/// and every number in `arguments` and in its own variables, such as `PGPORT`.
+pub fn possible_ports(image: &str, arguments: &str, variables: &[String]) -> Vec<u16> {
+    let Some(family) = family_of_image(image) else {
+        return Vec::new();
+    };
+
+    // An `env_file` often has the ports of the other services too.
+    let own_values = variables.iter().filter_map(|variable| {
+        let (name, value) = variable.split_once('=')?;
+        let first_word = name.split('_').next()?.to_lowercase();
+        (first_word == "pgport" || has_word(family.images, &first_word)).then_some(value)
+    });
+
+    let texts = [family.ports, arguments].into_iter().chain(own_values);
+    let words = texts.flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric()));
+    words.filter_map(|word| word.parse().ok()).collect()
 }
 
 /// Returns whether the command of a spec is known to start the server of its image. A backup

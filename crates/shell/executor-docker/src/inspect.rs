@@ -227,8 +227,10 @@ fn published_ports(inspect: &ContainerInspectResponse) -> Vec<PortConfig> {
             let Some(Ok(published_port)) = binding.host_port.as_deref().map(str::parse) else {
                 continue;
             };
+            let is_on_localhost = binding.host_ip.as_deref() == Some("127.0.0.1");
+            let name = if is_on_localhost { types::service::LOCALHOST_PORT } else { "" };
             list.push(PortConfig {
-                name: String::new(),
+                name: name.to_owned(),
                 protocol,
                 target_port,
                 published_port,

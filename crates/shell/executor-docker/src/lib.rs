@@ -221,6 +221,7 @@ impl Executor for DockerExecutor {
             }
             plugins.push(Capability::StoredImages);
             plugins.push(Capability::HostPaths);
+            plugins.push(Capability::HostPortsOnLocalhost);
             plugins.push(Capability::OneOffCommands);
             Ok(description)
         })

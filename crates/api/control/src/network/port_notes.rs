@@ -5,7 +5,7 @@ use std::iter;
 
 use cluster_state::State;
 use overlay::reach::{OpenNodes, Reach, ServiceReach, has_defaults, node_names};
-use types::service::PortConfig;
+use types::service::{PortConfig, PublishMode};
 use types::{NodeId, Service};
 
 /// The maximum number of ports of one service that get a note.
@@ -75,6 +75,10 @@ fn describe_nodes(
 }
 
 fn address_advice(port: &PortConfig) -> String {
+    if port.publish_mode == PublishMode::Host {
+        return "give it `host_ip: 0.0.0.0`".to_owned();
+    }
+
     let protocol = format!("/{}", port.protocol.name());
     let suffix = protocol.trim_end_matches("/tcp");
     format!("write \"0.0.0.0:{}:{}{suffix}\"", port.published_port, port.target_port)

@@ -3,11 +3,12 @@
 //! A service with `network_mode: service:NAME` is a *member*. The service whose namespace it ends
 //! up in is its *owner*.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use docker_cli::flags::lists::List;
 use types::network::NODE_NETWORKS;
 use types::shared_network::{SERVICE_PREFIX, SHAREABLE};
+use volume_claims::databases::possible_ports;
 use wire::api::NetworkAttachmentConfig;
 
 use super::networks;
@@ -31,8 +32,9 @@ const LINK_HINT: &str = "remove `network_mode` to put both services on the proje
 /// What the network modes of some services mean for others.
 #[derive(Default)]
 pub(super) struct Modes {
-    /// The services whose network namespace another one joins.
-    owners: BTreeSet<String>,
+    /// The services whose network namespace another one joins, each with the ports on which a
+    /// database among its members may listen.
+    owners: BTreeMap<String, Vec<u16>>,
     /// The services on the default bridge that have a link to one another.
     linked: BTreeSet<String>,
 }
@@ -46,7 +48,7 @@ impl Modes {
                 || project.selection.enabled.contains(name)
                 || project.deployed.is_member(&project.service_name(name));
             if is_in_use && let Ok(Some(owner)) = owner(project, name) {
-                modes.owners.insert(owner);
+                modes.owners.entry(owner).or_default().extend(database_ports(&service)?);
             }
             for (other, _) in networks::links(&service)? {
                 if is_on_bridge(project, name) && is_on_bridge(project, &other) {
@@ -56,6 +58,21 @@ impl Modes {
         }
         Ok(modes)
     }
+
+    /// Returns whether a database in the network namespace of a service may listen on a port.
+    pub(super) fn leads_to_database(&self, owner: &str, target_port: u32) -> bool {
+        let mut ports = self.owners.get(owner).into_iter().flatten();
+        ports.any(|port| u32::from(*port) == target_port)
+    }
+}
+
+fn database_ports(service: &Field<'_>) -> Result<Vec<u16>> {
+    let arguments = ["entrypoint", "command", "expose"].map(|key| service.value[key].to_string());
+    let variables = match service.get("environment")? {
+        Some(environment) => environment.pairs()?,
+        None => Vec::new(),
+    };
+    Ok(possible_ports(&service.text_of("image")?, &arguments.join(" "), &variables))
 }
 
 fn is_on_bridge(project: &Project, service: &str) -> bool {
@@ -176,7 +193,7 @@ fn set_network_mode(builder: &mut Builder<'_>, mode: String) {
 pub(super) fn finish(builder: &mut Builder<'_>) -> Result<()> {
     let context = builder.context;
     if context.is_compose() {
-        if context.network_modes.owners.contains(builder.name) {
+        if context.network_modes.owners.contains_key(builder.name) {
             set_network_mode(builder, SHAREABLE.to_owned());
         }
     } else if let Ok(Some(owner)) = owner(context.project, builder.name)

@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use docker_cli::flags::lists::List;
 use docker_cli::parse::port;
 use types::port_scope::{Bind, PortScope};
-use types::port_set::{PortSet, WITHOUT_ADDRESS_LABEL, WITHOUT_MODE_LABEL};
-use types::service::{PortConfig, PublishMode};
+use types::port_set::{OF_DATABASES_LABEL, PortSet, WITHOUT_ADDRESS_LABEL, WITHOUT_MODE_LABEL};
+use types::service::PortConfig;
 
 use super::service::Builder;
 use crate::error::Result;
@@ -35,7 +35,10 @@ pub(super) fn publish(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()
     }
 
     if builder.context.is_compose() {
-        builder.add(List::Label, defaults.labels());
+        let modes = &builder.context.network_modes;
+        let labels =
+            defaults.labels(|port| modes.leads_to_database(builder.name, port.target_port));
+        builder.add(List::Label, labels);
     }
     Ok(())
 }
@@ -51,7 +54,7 @@ impl Defaults {
     /// `item` is the port's entry, which has the long syntax under `compose up`.
     fn add(&mut self, item: &Field<'_>, port: &PortConfig) {
         let PortScope { bind, constraints } = port.scope().unwrap_or_default();
-        if bind != Bind::Any || port.publish_mode == PublishMode::Host {
+        if bind != Bind::Any {
             return;
         }
 
@@ -63,8 +66,12 @@ impl Defaults {
         }
     }
 
-    fn labels(self) -> Vec<String> {
+    fn labels(self, leads_to_database: impl Fn(&PortConfig) -> bool) -> Vec<String> {
+        let mut of_databases = self.without_address.clone();
+        of_databases.retain(leads_to_database);
+
         let lists = [
+            (OF_DATABASES_LABEL, of_databases),
             (WITHOUT_ADDRESS_LABEL, self.without_address),
             (WITHOUT_MODE_LABEL, self.without_mode),
         ];

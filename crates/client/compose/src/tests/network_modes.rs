@@ -118,3 +118,29 @@ fn stack_deploy_says_that_it_leaves_the_tunnel_out() {
     let warnings = load(file, &options).unwrap().warnings.join("\n");
     assert!(warnings.contains("does not pass through b"), "{warnings}");
 }
+
+#[test]
+fn an_owner_lists_the_ports_that_lead_to_a_database_among_its_members() {
+    let only_owner = Options { services: vec!["vpn".to_owned()], ..Options::default() };
+    for (member, expected) in [
+        ("image: postgres", "15432/tcp"),
+        ("image: postgres, environment: [PGPORT=7000, APP_PORT=80]", "7000/tcp,15432/tcp"),
+        ("image: 'valkey/valkey:9', command: --port 7000", "7000/tcp"),
+        ("image: nginx, command: --port 7000", ""),
+    ] {
+        let file = format!(
+            "
+  vpn: {{IMAGE, ports: ['80:80', '7000:7000', '15432:5432', '0.0.0.0:25432:5432']}}
+  db: {{{member}, network_mode: 'service:vpn'}}"
+        );
+
+        // A deploy of the owner alone must not open them.
+        for options in [&Options::default(), &only_owner] {
+            let services = load(&file, options).unwrap().services;
+            let owner = services.into_iter().find(|service| service.name == "shop_vpn").unwrap();
+            let labels = owner.spec.annotations.unwrap().labels;
+            let listed = labels.get(types::port_set::OF_DATABASES_LABEL);
+            assert_eq!(listed.map_or("", String::as_str), expected, "{member}");
+        }
+    }
+}

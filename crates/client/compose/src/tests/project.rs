@@ -72,7 +72,8 @@ fn labels_list_the_ports_that_the_file_leaves_to_the_defaults() {
         ("{target: 80, published: 8080, x-constraints: [node.role==worker]}", "8080/tcp", ""),
         ("{target: 80, published: 8080, mode: ingress, host_ip: 0.0.0.0}", "", ""),
         ("'127.0.0.1:1:1', '10.0.0.5:2:2', {target: 3, x-interface: eth1}", "", ""),
-        ("{target: 80, mode: host}", "", ""),
+        ("{target: 80, mode: host}", "0/tcp", ""),
+        ("{target: 80, mode: host, host_ip: 0.0.0.0}", "", ""),
     ] {
         let services = format!("  web: {{image: a, ports: [{ports}]}}");
         let mut stack = stack(&Dir::with(&[]), &services).unwrap();

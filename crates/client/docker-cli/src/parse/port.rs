@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use overlay::reach::{PortDefaults, localhost_name};
+use overlay::reach::effective_ports;
 use types::port_scope::{Bind, PortScope};
 use wire::api::port_config::{Protocol, PublishMode};
 use wire::api::{PortConfig, Service};
@@ -176,26 +176,18 @@ pub fn shown(port: &PortConfig) -> String {
 /// Returns the allocated ports of a service. Those that the leader opens only on localhost have
 /// that address.
 pub fn of_service(service: &Service) -> Vec<PortConfig> {
-    let Some(endpoint) = &service.endpoint else {
+    let Some(endpoint) = service.endpoint.clone().filter(|all| !all.ports.is_empty()) else {
         return Vec::new();
     };
-    let mut ports = endpoint.ports.clone();
-    if ports.is_empty() {
-        return ports;
-    }
-    let Some(Ok(spec)) = service.spec.clone().map(types::ServiceSpec::try_from) else {
-        return ports;
-    };
 
-    let defaults = PortDefaults::of(&spec);
-    for (port, asked) in ports.iter_mut().zip(endpoint.spec.iter().flat_map(|asked| &asked.ports)) {
-        if let Ok(asked) = types::service::PortConfig::try_from(asked.clone())
-            && defaults.confinement(&asked).is_some()
-        {
-            port.name = localhost_name(&asked);
+    let spec = service.spec.clone().map(types::ServiceSpec::try_from);
+    match (spec, types::service::Endpoint::try_from(endpoint.clone())) {
+        (Some(Ok(spec)), Ok(known)) => {
+            effective_ports(&spec, &known).iter().map(PortConfig::from).collect()
         }
+        // A newer cluster may have settings that this client cannot read.
+        _ => endpoint.ports,
     }
-    ports
 }
 
 #[cfg(test)]

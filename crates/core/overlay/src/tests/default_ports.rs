@@ -6,7 +6,7 @@ use test_state::mounts::volume;
 use test_state::specs::{EditSpec, service};
 use test_state::{World, node_id};
 use types::ingress::address::{FloatingAddress, Phase};
-use types::port_set::{WITHOUT_ADDRESS_LABEL, WITHOUT_MODE_LABEL};
+use types::port_set::{OF_DATABASES_LABEL, WITHOUT_ADDRESS_LABEL, WITHOUT_MODE_LABEL};
 use types::service::{Endpoint, EndpointSpec, PortConfig};
 use types::{EngineLabel, ServiceSpec, TaskId, TaskState};
 
@@ -120,6 +120,8 @@ fn a_spec_decides_where_its_port_is_open() {
         (plain().with_image("postgres:18"), [LOCAL; 3]),
         (in_mesh().with_image("bitnami/redis"), [LOCAL; 3]),
         (with_address().with_image("postgres:18"), ["*", "*", "*"]),
+        (plain().with_label(OF_DATABASES_LABEL, "8080/tcp"), [LOCAL; 3]),
+        (plain().with_label(OF_DATABASES_LABEL, "5432/tcp"), ["*", "*", "*"]),
         (plain().with_image("mongo-express"), ["*", "*", "*"]),
         (plain().with_route(protected), [LOCAL; 3]),
         (plain().with_route("shop.test:80").with_route("shop.test/admin,deny"), [LOCAL; 3]),

@@ -235,7 +235,7 @@ pub(super) fn add(
         // An empty string lets the engine choose the port.
         let number = Some(port.published_port).filter(|number| *number != 0);
         let binding = PortBinding {
-            host_ip: None,
+            host_ip: port.is_on_localhost().then(|| Ipv4Addr::LOCALHOST.to_string()),
             host_port: Some(number.map(|n| n.to_string()).unwrap_or_default()),
         };
         let list = bindings.entry(port_key(port)).or_default();

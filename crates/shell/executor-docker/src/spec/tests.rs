@@ -356,6 +356,18 @@ fn with_ports(ports: Vec<PortConfig>) -> Result<ContainerCreateBody, ExecError> 
 }
 
 #[test]
+fn a_host_mode_port_on_localhost_is_bound_there() {
+    let name = types::service::LOCALHOST_PORT.to_owned();
+    let local = PortConfig { name, ..port(80, 8080, PublishMode::Host) };
+    let body = with_ports(vec![local, port(80, 8081, PublishMode::Host)]).unwrap();
+
+    let bindings = body.host_config.unwrap().port_bindings.unwrap();
+    let addresses: Vec<_> =
+        bindings["80/tcp"].iter().flatten().map(|binding| binding.host_ip.as_deref()).collect();
+    assert_eq!(addresses, [Some("127.0.0.1"), None]);
+}
+
+#[test]
 fn only_host_mode_ports_are_published_by_the_node() {
     let body = with_ports(vec![
         port(80, 8080, PublishMode::Host),
