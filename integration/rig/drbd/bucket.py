@@ -18,18 +18,15 @@ def stores_objects(outside: list[str], url: str) -> bool:
 
 
 @contextmanager
-def bucket(
-    outside: list[str], address: str, directory: Path, script: str = "weed.sh"
-) -> Iterator[list[str]]:
+def bucket(outside: list[str], address: str, directory: Path) -> Iterator[list[str]]:
     """Yields the arguments that `backup target add` takes after the name.
 
-    `outside` runs a command in the network namespace that has `address`. `script` is the script of
-    the rig that runs the server.
+    `outside` runs a command in the network namespace that has `address`.
     """
     url = f"http://{address}:8333/backups"
     directory.mkdir(exist_ok=True)
     (directory / "keys").write_text("AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY=s3cret\n")
-    words = [*outside, str(HERE.parent / script), address]
+    words = [*outside, str(HERE.parent / "weed.sh"), address]
     with open(directory / "log", "ab") as log:
         server = subprocess.Popen(words, env=ENV, cwd=directory, stdout=log, stderr=log)
     try:

@@ -5,9 +5,7 @@ A client writes rows and uploads files throughout. After each step, the site mus
 that it has acknowledged; only `node recover` may lose those since the backup. A run that fails
 leaves its machines on, and --from continues it. The next run removes them.
 
-It needs root, curl, restic and docker-compose-5. On hosts, it also needs weed and what hosts.sh
-needs. With --replicated, it needs faketime, nginx, rclone and what machines.sh needs. The
-clocks of those machines run at half speed, unless MACHINES_PACE=1 is set.
+It needs root, curl, restic, weed, docker-compose-5 and what hosts.sh needs.
 """
 
 import argparse
@@ -17,19 +15,19 @@ import time
 from pathlib import Path
 
 from bed import Failure, run
-from beds import Bed, Hosts, Machines
 from bucket import bucket
+from hosts import Hosts
 from story import Drill, steps
 from user import User
 from visitor import Visitor
 
 
-def gather_programs(bed: Bed) -> None:
+def gather_programs(hosts: Hosts) -> None:
     """`swarmctl machine` installs the programs that are beside it."""
-    directory = bed.directory / "programs"
+    directory = hosts.directory / "programs"
     directory.mkdir()
     for name in ("swarmd", "swarmctl"):
-        run("strip", "-o", str(directory / name), str(bed.programs / name))
+        run("strip", "-o", str(directory / name), str(hosts.programs / name))
     shutil.copy(run("sh", "-c", "command -v restic"), directory)
 
 
@@ -39,7 +37,7 @@ def play(drill: Drill, names: list[str]) -> None:
         for name in names:
             print(f"== {name}", flush=True)
             began = time.monotonic()
-            result = steps(drill.bed)[name](drill)
+            result = steps()[name](drill)
             drill.visitor.check()
             results.append(f"{name} passed in {time.monotonic() - began:.0f} s: {result}")
             print(f"{results[-1]}\n", flush=True)
@@ -47,32 +45,28 @@ def play(drill: Drill, names: list[str]) -> None:
         drill.user.explain_failure()
         raise
     print("== summary", *results, f"The site has {len(drill.visitor.ledger)} writes.", sep="\n")
-    if drill.bed.pace != 1:
-        print(f"Outages and requests are timed by the machines' clocks, at pace {drill.bed.pace}.")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", type=Path, help="the directory of swarmd and swarmctl")
-    parser.add_argument("--replicated", action="store_true",
-                        help="replicate the volumes, on emulated machines with systemd")
     parser.add_argument("--from", dest="first", metavar="STEP", help="continue an earlier run")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
-    bed = (Machines if options.replicated else Hosts)(options.programs.resolve())
-    names = list(steps(bed))
+    hosts = Hosts(options.programs.resolve())
+    names = list(steps())
     if options.first is None:
-        bed.create()
-        gather_programs(bed)
+        hosts.create()
+        gather_programs(hosts)
     elif options.first in names:
         del names[: names.index(options.first)]
     else:
         parser.error(f"the steps are: {', '.join(names)}")
 
-    with bucket(bed.outside, bed.address("254"), bed.directory / "s3", bed.s3_script) as location:
-        play(Drill(bed, User(bed), Visitor(bed), location), names)
-    bed.remove()
+    with bucket(hosts.outside, hosts.address("254"), hosts.directory / "s3") as location:
+        play(Drill(hosts, User(hosts), Visitor(hosts), location), names)
+    hosts.remove()
 
 
 if __name__ == "__main__":

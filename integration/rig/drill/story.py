@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from bed import require, run, wait
-from beds import NAMES, RIG, Bed
+from hosts import NAMES, RIG, Hosts
 from user import User
 from visitor import FLOATING, HOST, Visit, Visitor
 
@@ -20,7 +20,7 @@ UP = "swarmctl compose up -d"
 
 @dataclass
 class Drill:
-    bed: Bed
+    hosts: Hosts
     user: User
     visitor: Visitor
     # The arguments of `backup target add`.
@@ -36,7 +36,7 @@ def compose(drill: Drill) -> str:
     user = drill.user
     shutil.copytree(APPS / "photos", user.project)
     (user.project / ".env").write_text("DB_PASSWORD=drill\n")
-    run(str(APPS / "image.sh"), str(drill.bed.directory / "base.tar"))
+    run(str(APPS / "image.sh"), str(drill.hosts.directory / "base.tar"))
     user.type(f"docker import ../base.tar {BASE_IMAGE}")
     user.type("docker build -q -t photos-app . && docker-compose-5 --progress quiet up -d --no-build")
     with drill.visitor.visiting() as visit:
@@ -47,9 +47,6 @@ def compose(drill: Drill) -> str:
 def cluster(drill: Drill) -> str:
     with drill.visitor.visiting() as visit:
         drill.user.type("swarmctl machine init root@m1")
-        if drill.bed.replicates:
-            # An emulated machine that starts containers misses heartbeats of the default period.
-            drill.user.type("swarmctl cluster update --dispatcher-heartbeat 8s")
         drill.user.type("swarmctl machine add --manager root@m2 root@m3")
     return lost_no_request(visit)
 
@@ -66,12 +63,12 @@ def take_over(drill: Drill) -> str:
 def https(drill: Drill) -> str:
     user = drill.user
     user.type("swarmctl ingress enable")
-    user.type(f"swarmctl ingress address add {drill.bed.address(FLOATING)}")
+    user.type(f"swarmctl ingress address add {drill.hosts.address(FLOATING)}")
     user.edit("compose.yaml", 'ports: ["8000:8000"]', f'x-routes: ["{HOST}:8000"]')
     user.edit("compose.yaml", "replicas: 1", "replicas: 2")
     user.type(UP)
     user.type(f"swarmctl ingress ca > {drill.visitor.authority}")
-    return f"{HOST} answers on {drill.bed.address(FLOATING)}"
+    return f"{HOST} answers on {drill.hosts.address(FLOATING)}"
 
 
 def backups(drill: Drill) -> str:
@@ -112,25 +109,6 @@ def broken_release(drill: Drill) -> str:
     return lost_no_request(visit)
 
 
-def project_directory(drill: Drill) -> str:
-    """A take-over leaves a directory on its node as a host path, so this comes afterwards."""
-    drill.user.type("swarmctl compose cp web:/uploads ./uploads")
-    drill.user.edit("compose.yaml", '"uploads:/uploads"', '"./uploads:/uploads"')
-    drill.user.edit("compose.yaml", "  uploads: {}\n", "")
-    drill.user.type(UP)
-    drill.visitor.check(restored_from=None)
-    return "the uploads are in ./uploads"
-
-
-def replicate(drill: Drill) -> str:
-    drill.user.edit("compose.yaml", "x-app: &app", "x-replicated: true\nx-app: &app")
-    with drill.visitor.visiting() as visit:
-        drill.user.type(UP)
-        drill.user.await_pairs()
-    drill.user.type("swarmctl volume replication ls")
-    return f"outage {visit.outage():.0f} s"
-
-
 def predict(user: User, name: str) -> dict[str, Any]:
     done = user.attempt(f"swarmctl cluster what-if --format json {name}")
     require(done.returncode == 0, done.stderr)
@@ -160,18 +138,16 @@ def check_services(user: User, prediction: dict[str, Any]) -> None:
 
 
 def power_cut(name: str, drill: Drill) -> str:
-    bed, user, visitor = drill.bed, drill.user, drill.visitor
+    hosts, user, visitor = drill.hosts, drill.user, drill.visitor
     with visitor.visiting() as visit:
         backed_up = time.time_ns()
-        if not bed.replicates:
-            user.type("swarmctl volume backup photos_data && swarmctl volume backup photos_uploads")
+        user.type("swarmctl volume backup photos_data && swarmctl volume backup photos_uploads")
         user.type(f"swarmctl cluster what-if {name}")
         prediction = predict(user, name)
         waits = any(service["Outcome"] == "waits" for service in prediction["Services"])
-        require(not (waits and bed.replicates), "a replicated site would need an operator")
         visit.await_writes()
         print(f"# {name} loses power", flush=True)
-        bed.cut_power(name)
+        hosts.cut_power(name)
         user.await_down(name)
         check_services(user, prediction)
         if waits:
@@ -186,16 +162,14 @@ def power_cut(name: str, drill: Drill) -> str:
 def bring_back(name: str, drill: Drill) -> str:
     print(f"# {name} is switched on", flush=True)
     with drill.visitor.visiting() as visit:
-        drill.bed.boot(name)
+        drill.hosts.boot(name)
         drill.user.await_nodes()
-        if drill.bed.replicates:
-            drill.user.await_pairs()
     return f"on its return, {lost_no_request(visit)}"
 
 
-def steps(bed: Bed) -> dict[str, Callable[[Drill], str]]:
+def steps() -> dict[str, Callable[[Drill], str]]:
     before = [compose, cluster, take_over, https, backups, good_release, broken_release]
-    named = {step.__name__: step for step in before + [project_directory, replicate] * bed.replicates}
+    named = {step.__name__: step for step in before}
     # The first has no data yet. A recovery of the second gives data to the other two.
     cuts = {f"lose_{name}": partial(power_cut, name) for name in ("m3", "m1", "m2")}
     return {**named, **cuts}

@@ -6,25 +6,23 @@ import time
 from typing import Any
 
 from bed import attempt, require, wait
-from beds import SSHD, Bed
+from hosts import SSHD, Hosts
 
-# A deploy on emulated machines takes minutes.
-COMMAND_SECONDS = 1800
+COMMAND_SECONDS = 600
 
 
 class User:
     """Its Docker is that of m1, so it builds only before the power cuts."""
 
-    def __init__(self, bed: Bed) -> None:
-        self.bed = bed
-        self.project = bed.directory / "photos"
+    def __init__(self, hosts: Hosts) -> None:
+        self.hosts = hosts
+        self.project = hosts.directory / "photos"
 
     def attempt(self, line: str) -> subprocess.CompletedProcess[str]:
-        setup = (f"export PATH={self.bed.directory}/programs:$PATH DOCKER_HOST=ssh://root@m1;"
+        setup = (f"export PATH={self.hosts.directory}/programs:$PATH DOCKER_HOST=ssh://root@m1;"
                  f" cd {self.project}")
-        return attempt(*self.bed.outside, SSHD, "client", str(self.bed.directory),
-                       *self.bed.on_their_clock(), "bash", "-ec", f"{setup}; {line}",
-                       limit=COMMAND_SECONDS)
+        return attempt(*self.hosts.outside, SSHD, "client", str(self.hosts.directory),
+                       "bash", "-ec", f"{setup}; {line}", limit=COMMAND_SECONDS)
 
     def type(self, line: str, status: int = 0) -> str:
         """Runs a command that belongs to the story, and prints it with its output."""
@@ -58,14 +56,6 @@ class User:
 
         wait("all nodes", are_ready, 3)
 
-    def await_pairs(self) -> None:
-        def are_ready() -> bool:
-            states = [(row["Status"], row["Failover"]) for row in self.rows("volume replication ls")]
-            return states == [("replicated", "ready")] * 2
-
-        wait("two current copies of both volumes", are_ready, 3)
-
     def explain_failure(self) -> None:
-        for command in ("node ls", "compose ps -a", "volume ls", "volume replication ls",
-                        "alert ls", "ingress address ls"):
+        for command in ("node ls", "compose ps -a", "volume ls", "alert ls", "ingress address ls"):
             print(f"$ swarmctl {command}", self.attempt(f"swarmctl {command} 2>&1").stdout, sep="\n")

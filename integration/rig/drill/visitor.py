@@ -10,13 +10,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from bed import Failure, attempt, require, wait
-from beds import Bed
+from hosts import Hosts
 
 HOST = "photos.internal"
 FLOATING = "50"
-# These limits are in the machines' time. A request to a machine without power gets no answer.
+# A request to a machine without power gets no answer.
 CONNECT_SECONDS = 3
 REQUEST_SECONDS = 30
+PAUSE_SECONDS = 0.2
 
 
 def photo(number: int) -> str:
@@ -39,7 +40,6 @@ class Write:
 class Visit:
     """The requests during one step of the drill."""
 
-    pace: float
     began: int = field(default_factory=time.time_ns)
     writes: list[Write] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
@@ -52,14 +52,14 @@ class Visit:
         wait("the site to take writes", lambda: len(self.since(now)) >= 6)
 
     def slowest(self) -> float:
-        """The longest time that an acknowledged write took, in the machines' seconds."""
-        return max(write.acknowledged - write.sent for write in self.writes) / 1e9 * self.pace
+        """The longest time that an acknowledged write took, in seconds."""
+        return max(write.acknowledged - write.sent for write in self.writes) / 1e9
 
     def outage(self) -> float:
-        """The longest time without an acknowledged write, in the machines' seconds."""
+        """The longest time without an acknowledged write, in seconds."""
         times = [self.began, *(write.acknowledged for write in self.writes)]
         longest = max(later - earlier for earlier, later in itertools.pairwise(times))
-        return longest / 1e9 * self.pace
+        return longest / 1e9
 
 
 @dataclass
@@ -86,10 +86,10 @@ class Contents:
 class Visitor:
     """Its ledger is on disk, so that a later run can continue with further steps."""
 
-    def __init__(self, bed: Bed) -> None:
-        self.bed = bed
-        self.authority = bed.directory / "ca.pem"
-        self.file = bed.directory / "ledger.json"
+    def __init__(self, hosts: Hosts) -> None:
+        self.hosts = hosts
+        self.authority = hosts.directory / "ca.pem"
+        self.file = hosts.directory / "ledger.json"
         stored = json.loads(self.file.read_text()) if self.file.exists() else []
         self.ledger = [Write(**write) for write in stored]
 
@@ -98,14 +98,14 @@ class Visitor:
 
     def request(self, action: str, number: int) -> list[str]:
         """Uses HTTPS on the floating address once the site has it."""
-        site = [f"http://{self.bed.address('m1')}:8000"]
+        site = [f"http://{self.hosts.address('m1')}:8000"]
         if self.authority.exists():
             site = [f"https://{HOST}", "--cacert", str(self.authority),
-                    "--resolve", f"{HOST}:443:{self.bed.address(FLOATING)}"]
+                    "--resolve", f"{HOST}:443:{self.hosts.address(FLOATING)}"]
         body = {"order": ["-d", ""], "upload": ["-d", photo(number)]}.get(action, [])
-        done = attempt(*self.bed.outside, "curl", "-fsS", "--noproxy", "*", "-b", "session=1",
-                       "--connect-timeout", str(CONNECT_SECONDS / self.bed.pace),
-                       "-m", str(REQUEST_SECONDS / self.bed.pace),
+        done = attempt(*self.hosts.outside, "curl", "-fsS", "--noproxy", "*", "-b", "session=1",
+                       "--connect-timeout", str(CONNECT_SECONDS),
+                       "-m", str(REQUEST_SECONDS),
                        f"{site[0]}/cgi-bin/site/{action}?{number}", *site[1:], *body)
         require(done.returncode == 0 and done.stdout.startswith("release "), done.stderr.strip())
         return done.stdout.splitlines()
@@ -126,10 +126,8 @@ class Visitor:
         return Contents(release, int(requests), set(lines))
 
     def write(self, visit: Visit, ending: threading.Event) -> None:
-        # An emulated machine needs most of a second for a request.
-        pause = 2 if self.bed.replicates else 0.2
         for action in itertools.cycle(["order", "upload"]):
-            if ending.wait(pause / self.bed.pace):
+            if ending.wait(PAUSE_SECONDS):
                 return
             sent = time.time_ns()
             try:
@@ -142,7 +140,7 @@ class Visitor:
     @contextmanager
     def visiting(self) -> Iterator[Visit]:
         """Writes from before the block until the site takes writes after it."""
-        visit, ending = Visit(self.bed.pace), threading.Event()
+        visit, ending = Visit(), threading.Event()
         writer = threading.Thread(target=self.write, args=(visit, ending))
         writer.start()
         try:
