@@ -9,7 +9,8 @@
 #   static  the static client deploys from a container that has nothing else
 #
 # PLATFORMS_DIR holds the builds (default: target/platforms). The nodes run in a user namespace with
-# its own network and its own binfmt_misc, which needs Linux 6.7.
+# its own network and its own binfmt_misc, which needs Linux 6.7. The exit code is 77 if the
+# toolchain for the other targets is not available.
 set -euo pipefail
 
 self=$(readlink -f "$0")
@@ -21,6 +22,7 @@ arm=$packages/aarch64-unknown-linux-gnu
 xtask=$root/target/debug/xtask
 
 die() { echo "error: $*" >&2; exit 1; }
+skip() { echo "SKIPPED: $*"; exit 77; }
 
 # eventually SECONDS COMMAND...
 eventually() {
@@ -37,7 +39,7 @@ choose_toolchain() {
     if [ ! -x "$rust/bin/cargo" ]; then
         ! rustup target add aarch64-unknown-linux-gnu || return 0
         micromamba create -q -y -p "$rust" -c conda-forge "rust>=1.100" "rust-src>=1.100" ||
-            die "neither rustup nor conda-forge provides Rust 1.100 for arm64"
+            skip "neither rustup nor conda-forge provides Rust 1.100 for arm64"
     fi
     export PATH=$rust/bin:$PATH CARGO=$rust/bin/cargo CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER=/usr/bin/gcc
 }

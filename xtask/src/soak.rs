@@ -1,13 +1,11 @@
 //! `cargo xtask soak`: runs the checks that are too slow for `.ci/run`, and records each result.
 //!
 //! An *area* ([`areas`]) is a group of *jobs* ([`jobs`]), each of which is one test or one command.
-//! The [`record`] has the last result of every job, with the fingerprint of its sources
-//! ([`inputs`]). From those, [`plan`] finds the jobs that are due, and [`lanes`] runs them. See
-//! `design/testing.md`.
+//! The [`record`] has the last run of every area, with its commit. From that, [`plan`] finds the
+//! areas that are due, and [`lanes`] runs their jobs. See `design/testing.md`.
 
 mod areas;
 mod checkout;
-mod inputs;
 mod jobs;
 mod lanes;
 mod options;
@@ -16,7 +14,6 @@ mod record;
 mod suites;
 mod summary;
 mod supervisor;
-mod test_file;
 #[cfg(test)]
 mod tests;
 
@@ -28,58 +25,62 @@ use std::time::Instant;
 
 use anyhow::{Context, ensure};
 
-use self::areas::Area;
+use self::areas::{AREAS, Area};
 use self::checkout::{Checkout, WorkingTree};
-use self::inputs::{Fingerprint, Sources};
 use self::jobs::Job;
 pub(crate) use self::jobs::{MISSED_TARGET, ONLY_TARGETS_MISSED};
 use self::options::{Mode, Options};
-use self::record::{Entry, Record, Stamp};
+use self::plan::Status;
+use self::record::{Entry, Outcome, Record, Stamp};
 pub(crate) use self::suites::check_ignore;
+use crate::workspace::Workspace;
 
-/// A job that is due.
-struct Due {
-    job: Job,
-    /// The sources under which its result is recorded, if it is.
-    sources: Option<Fingerprint>,
+/// The jobs that are due, in the order in which they start.
+struct Queue {
+    jobs: Vec<Job>,
+    is_recorded: bool,
 }
 
 /// Runs the jobs that the arguments select. A failure does not stop the other jobs.
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
-    soak(&Options::parse(args)?, &WorkingTree)
+    soak(&Options::parse(args)?, &WorkingTree(Workspace::load()?))
 }
 
 fn soak(options: &Options, checkout: &impl Checkout) -> anyhow::Result<()> {
     let began = Instant::now();
     let _lock = (options.mode == Mode::Run).then(|| Lock::take(&checkout.logs())).transpose()?;
-    let sources = checkout.sources()?;
     let mut record = Record::load(checkout.record())?;
 
-    let mut due_areas = Vec::new();
-    for &area in &options.areas {
-        let status = plan::area_status(area, &record, &sources);
-        println!("{}", summary::area_line(area, status));
-        if options.is_due(area, status) {
-            due_areas.push(area);
+    let next = plan::next_in_rotation(&record).map(|area| area.name);
+    let mut selected = Vec::new();
+    let mut due = Vec::new();
+    for area in AREAS {
+        let status = Status::of(area, &record, checkout);
+        if options.selects(area, status, next) {
+            println!("{}", summary::area_line(area, status));
+            selected.push(area);
+            if status != Status::Passed || options.is_forced || options.begins_again(status) {
+                due.push((area, status));
+            }
         }
     }
 
     let mut failures = Vec::new();
-    if options.mode == Mode::Run && !due_areas.is_empty() {
-        let queue = prepare(&due_areas, options, checkout, &sources, &mut record)?;
+    if options.mode == Mode::Run && !due.is_empty() {
+        let queue = prepare(&due, options, checkout, &mut record)?;
         let is_over = || options.time_limit.is_some_and(|limit| began.elapsed() >= limit);
-        failures = run_queue(&queue, options.lanes, is_over, checkout, &mut record)?;
+        failures = run_queue(&queue, options.lanes, is_over, &checkout.logs(), &mut record);
         println!("\nThis run took {}, with its builds.", record::format_time(began.elapsed()));
     }
 
     if options.mode != Mode::List {
-        print!("\n{}", summary::results(&options.areas, &record));
+        print!("\n{}", summary::results(&selected, &record));
     }
     ensure!(failures.is_empty(), "these tests failed:\n{}", failures.join("\n"));
 
     if options.is_release_check() {
-        plan::check_release(&options.areas, &record, &sources)?;
-        println!("The record is complete for these sources.");
+        plan::check_release(&selected, &Record::load(checkout.record())?, checkout)?;
+        println!("The release check has passed.");
     }
     Ok(())
 }
@@ -104,26 +105,30 @@ impl Drop for Lock {
 }
 
 /// Finds the jobs that are due and builds what they need, so that no build competes with a test.
-/// Returns them in the order in which they start.
 fn prepare(
-    areas: &[&'static Area],
+    areas: &[(&'static Area, Status)],
     options: &Options,
     checkout: &impl Checkout,
-    sources: &Sources,
     record: &mut Record,
-) -> anyhow::Result<Vec<Due>> {
-    let targets: BTreeSet<_> = areas.iter().flat_map(|area| area.test_targets()).collect();
+) -> anyhow::Result<Queue> {
+    let stamp = checkout.stamp()?;
+    let targets: BTreeSet<_> = areas.iter().flat_map(|(area, _)| area.test_targets()).collect();
     let suites = if targets.is_empty() { Vec::new() } else { checkout.suites(&targets)? };
 
     let mut jobs = Vec::new();
-    for area in areas {
+    for &(area, status) in areas {
         let of_area = jobs::of_area(area, &suites)?;
-        record.set_jobs(area.name, of_area.iter().map(|job| job.name.as_str()));
+        if options.begins_again(status) {
+            let names: Vec<_> = of_area.iter().map(|job| job.name.as_str()).collect();
+            record.begin(area.name, stamp.clone().unwrap_or_default(), &names);
+        }
         jobs.extend(of_area);
     }
+
     jobs.retain(|job| {
-        let status = plan::job_status(job.area, &job.name, record, sources);
-        job.name.contains(&options.filter) && options.is_due(job.area, status)
+        let outcome = record.result(job.area.name, &job.name).map(|entry| entry.outcome);
+        job.name.contains(&options.filter)
+            && (outcome != Some(Outcome::Passed) || options.is_forced)
     });
     plan::sort_by_urgency(&mut jobs, record);
     for job in &mut jobs {
@@ -133,47 +138,57 @@ fn prepare(
     let builds: BTreeSet<_> = jobs.iter().flat_map(|job| job.area.builds).collect();
     builds.into_iter().try_for_each(|line| checkout.build(line))?;
 
-    // If a file has changed meanwhile, it is unknown which version was built.
-    let built = checkout.sources()?;
-    for area in areas {
-        let listing = sources.listing(area);
-        if listing == built.listing(area) {
-            record.set_listing(area.name, listing);
-        }
+    let obstacle = obstacle_to_recording(stamp.as_ref(), checkout)?;
+    match &obstacle {
+        Some(why) => println!("no result is recorded, because {why}"),
+        None => record.save()?,
     }
-    record.save()?;
+    Ok(Queue { jobs, is_recorded: obstacle.is_none() })
+}
 
-    let overridden = checkout.overriding_variable();
-    if let Some(variable) = overridden {
-        println!("no result is recorded, because {variable} is set");
+/// Says why results would not describe the commit at which the builds began.
+fn obstacle_to_recording(
+    before_builds: Option<&Stamp>,
+    checkout: &impl Checkout,
+) -> anyhow::Result<Option<String>> {
+    if let Some(variable) = checkout.overriding_variable() {
+        return Ok(Some(format!("{variable} is set")));
     }
-    let to_due = |job: Job| {
-        let fingerprint = sources.fingerprint(job.area, &job.name);
-        let is_unchanged = fingerprint == built.fingerprint(job.area, &job.name);
-        if !is_unchanged {
-            println!("{}: not recorded, because its files changed during the builds", job.name);
+
+    Ok(match before_builds.zip(checkout.stamp()?) {
+        None => Some("the checkout has uncommitted changes".to_owned()),
+        Some((before, after)) if before.commit != after.commit => {
+            Some("the commit has changed during the builds".to_owned())
         }
-        Due { job, sources: (is_unchanged && overridden.is_none()).then_some(fingerprint) }
-    };
-    Ok(jobs.into_iter().map(to_due).collect())
+        Some(_) => None,
+    })
 }
 
 /// Runs the jobs, and saves the record after each, so that an interruption loses only those that
 /// are running. No job starts once the time `is_over`. Returns the failures.
 fn run_queue(
-    queue: &[Due],
+    queue: &Queue,
     lanes: usize,
     is_over: impl Fn() -> bool + Sync,
-    checkout: &impl Checkout,
+    logs: &Path,
     record: &mut Record,
-) -> anyhow::Result<Vec<String>> {
-    let (logs, stamp) = (checkout.logs(), checkout.stamp()?);
-    println!("\n{} tests are due; their logs are in {}", queue.len(), logs.display());
+) -> Vec<String> {
+    println!("\n{} tests are due; their logs are in {}", queue.jobs.len(), logs.display());
 
     let record = Mutex::new(record);
-    let runs_alone = |due: &Due| due.job.area.runs_alone();
-    let results = lanes::run(queue, lanes, runs_alone, |due, lane| {
-        (!is_over()).then(|| run_job(due, lane, &logs, &stamp, &record))
+    let run_and_record = |job: &Job, lane| {
+        let (entry, result) = run_job(job, lane, logs);
+        let mut record = record.lock().unwrap_or_else(PoisonError::into_inner);
+        record.set_result(job.area.name, &job.name, entry);
+        if queue.is_recorded {
+            record.save()?;
+        }
+        result
+    };
+
+    let runs_alone = |job: &Job| job.area.runs_alone();
+    let results = lanes::run(&queue.jobs, lanes, runs_alone, |job, lane| {
+        (!is_over()).then(|| run_and_record(job, lane))
     });
 
     let postponed = results.iter().filter(|result| result.is_none()).count();
@@ -182,37 +197,24 @@ fn run_queue(
     }
 
     let failures = results.into_iter().flatten().filter_map(Result::err);
-    Ok(failures.map(|error| format!("  {error:#}")).collect())
+    failures.map(|error| format!("  {error:#}")).collect()
 }
 
-fn run_job(
-    Due { job, sources }: &Due,
-    lane: usize,
-    logs: &Path,
-    stamp: &Stamp,
-    record: &Mutex<&mut Record>,
-) -> anyhow::Result<()> {
+fn run_job(job: &Job, lane: usize, logs: &Path) -> (Entry, anyhow::Result<()>) {
     let log = job.log_path(logs);
-    println!("lane {lane}  started          {}", job.name);
+    println!("lane {lane}  started           {}", job.name);
     let began = Instant::now();
     let result = job.run(lane, &log);
     let took = began.elapsed();
 
-    let passed = result.is_ok();
-    let verdict = if passed { "passed" } else { "FAILED" };
-    println!("lane {lane}  {verdict} {:>8}  {}", record::format_time(took), job.name);
+    let outcome = result.as_ref().copied().unwrap_or(Outcome::Failed);
+    println!("lane {lane}  {:<7} {:>8}  {}", outcome.word(), record::format_time(took), job.name);
 
     let missed_targets = jobs::missed_targets(&log);
     for target in &missed_targets {
         println!("lane {lane}  missed target: {target}");
     }
 
-    if let Some(sources) = sources.clone() {
-        let (stamp, first_seed) = (stamp.clone(), job.first_seed);
-        let entry = Entry { passed, took, stamp, sources, missed_targets, first_seed };
-        let mut record = record.lock().unwrap_or_else(PoisonError::into_inner);
-        record.set_result(job.area.name, &job.name, entry);
-        record.save()?;
-    }
-    result.with_context(|| format!("{} (see {})", job.name, log.display()))
+    let entry = Entry { outcome, took, missed_targets, first_seed: job.first_seed };
+    (entry, result.map(drop).with_context(|| format!("{} (see {})", job.name, log.display())))
 }

@@ -13,7 +13,6 @@ pub(crate) struct Package {
     /// Its directory, relative to the root.
     pub(crate) dir: PathBuf,
     pub(crate) dependencies: Vec<String>,
-    pub(crate) dev_dependencies: Vec<String>,
 }
 
 /// All crates, by name.
@@ -46,15 +45,11 @@ impl Workspace {
 fn read_package(json: &Value) -> Option<(String, Package)> {
     let dir = Path::new(json["manifest_path"].as_str()?).parent()?;
     let all = json["dependencies"].as_array()?;
-    let names = |is_dev| {
-        let selected = all.iter().filter(|one| (one["kind"] == "dev") == is_dev);
-        selected.filter_map(|one| Some(one["name"].as_str()?.to_owned())).collect()
-    };
-    let package = Package {
-        dir: dir.strip_prefix(root()).ok()?.to_owned(),
-        dependencies: names(false),
-        dev_dependencies: names(true),
-    };
+    let built_in = all.iter().filter(|dependency| dependency["kind"] != "dev");
+    let names = built_in.filter_map(|dependency| Some(dependency["name"].as_str()?.to_owned()));
+
+    let dir = dir.strip_prefix(root()).ok()?.to_owned();
+    let package = Package { dir, dependencies: names.collect() };
     Some((json["name"].as_str()?.to_owned(), package))
 }
 

@@ -68,7 +68,7 @@ mod tests {
     fn findings(crates: &str) -> Vec<String> {
         let package = |name: &str, dir: &str| {
             let dir = Path::new(dir).join(name);
-            (name.to_owned(), Package { dir, dependencies: vec![], dev_dependencies: vec![] })
+            (name.to_owned(), Package { dir, dependencies: vec![] })
         };
         let packages = [
             package("raft-store", "crates/shell"),

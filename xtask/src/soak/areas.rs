@@ -8,24 +8,59 @@ use anyhow::Context;
 use super::suites::{Suite, Test, Tier};
 use crate::workspace::target_dir;
 
-/// The path of this file.
-pub(super) const SOURCE: &str = "xtask/src/soak/areas.rs";
-
 /// A part of the soak that can run alone.
 pub(super) struct Area {
     pub(super) name: &'static str,
     pub(super) about: &'static str,
     /// The crates and paths that it is meant to test, separated by spaces.
     pub(super) covers: &'static str,
-    /// The crates and paths that it runs. It also depends on the dependencies of those crates.
-    pub(super) runs: &'static str,
     /// The cargo commands that must run before any job starts, apart from the debug build.
     pub(super) builds: &'static [&'static str],
     pub(super) steps: &'static [Step],
     pub(super) schedule: Schedule,
 }
 
-/// When the jobs of an area run.
+/// On which occasion an area runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Turn {
+    /// In the release check.
+    Release,
+    /// One such area runs after each change that lands.
+    Rotation,
+    /// When something that it covers has changed.
+    OnChange,
+}
+
+impl Turn {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Release => "release",
+            Self::Rotation => "rotation",
+            Self::OnChange => "on change",
+        }
+    }
+}
+
+/// The areas of the release check, which has to fit into three hours with its builds.
+const RELEASE_AREAS: [&str; 12] = [
+    "upgrades",
+    "rough",
+    "drill",
+    "loopback",
+    "sim",
+    "requests",
+    "rig-backups",
+    "rig-compose",
+    "rig-data",
+    "rig-networks",
+    "rig-replication",
+    "rig-undo",
+];
+
+/// The areas with real DRBD.
+const DRBD_AREAS: [&str; 3] = ["drbd", "replication", "replication-life"];
+
+/// When the jobs of an area run, within one soak.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Schedule {
     /// In any lane.
@@ -34,7 +69,7 @@ pub(super) enum Schedule {
     Long,
     /// Last and one at a time, because they need an idle machine or take all processors.
     Alone,
-    /// One at a time in the second run, which is due only if what they cover has changed.
+    /// Like `Alone`, on emulated machines, which may take hours.
     Emulated,
 }
 
@@ -43,8 +78,14 @@ impl Area {
         matches!(self.schedule, Schedule::Alone | Schedule::Emulated)
     }
 
-    pub(super) fn is_emulated(&self) -> bool {
-        self.schedule == Schedule::Emulated
+    pub(super) fn turn(&self) -> Turn {
+        if RELEASE_AREAS.contains(&self.name) {
+            Turn::Release
+        } else if DRBD_AREAS.contains(&self.name) {
+            Turn::OnChange
+        } else {
+            Turn::Rotation
+        }
     }
 
     /// The time that is assumed for a job that has not passed yet.
@@ -60,11 +101,6 @@ impl Area {
             Schedule::Emulated => 6 * 60,
         };
         Duration::from_secs(minutes * 60)
-    }
-
-    /// Whether its command runs the unit tests of the crates in [`Self::runs`].
-    pub(super) fn runs_unit_tests(&self) -> bool {
-        self.steps.contains(&PLANT_RULES)
     }
 
     /// The options of cargo that build its test programs.
@@ -214,9 +250,7 @@ const PROGRAMS: &[&str] = &["build --locked --release -p swarmd -p swarmctl"];
 const RIG: &str = "--test=rig";
 const RIG_TESTS: &[Step] = &[Step::Tests(RIG)];
 const LOOPBACK_TESTS: &[Step] = &[Step::Tests("--test=loopback")];
-const PLANT_RULES: Step = Step::PlainScript("integration/planted_rules.py");
 
-const CLUSTERS: &str = "swarmd swarmctl integration packaging";
 const REPLICATION: &str = "volume-replication volume-replication-lifecycle volume-replica \
                            volume-drbd dataplane \
                            volume-claims volume-operations volume-runner \
@@ -230,9 +264,7 @@ pub(super) const AREAS: &[Area] = &[
     Area {
         name: "crates",
         about: "slow tests that belong to no other area",
-        // Each of these tests covers its own crate.
-        covers: "",
-        runs: "",
+        covers: "crates cmd",
         builds: &[],
         steps: &[Step::Tests("--all-targets")],
         schedule: Schedule::Shared,
@@ -241,7 +273,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "loopback",
         about: "all tests of real processes on loopback",
         covers: "crates/core crates/api crates/client crates/shell swarmd swarmctl",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: LOOPBACK_TESTS,
         schedule: Schedule::Shared,
@@ -250,7 +281,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "year",
         about: "a thousand deploys with failures: resources level off, and each is reported",
         covers: "control releases monitoring manager raft-store",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: LOOPBACK_TESTS,
         schedule: Schedule::Long,
@@ -259,7 +289,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "upgrades",
         about: "upgrades from each release, and its stored state",
         covers: "wire rpc seal disk-storage cluster-state types integration/fixtures",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: LOOPBACK_TESTS,
         schedule: Schedule::Shared,
@@ -269,7 +298,6 @@ pub(super) const AREAS: &[Area] = &[
         about: "generated histories of a compose project, on loopback and on real engines",
         covers: "compose deploy control control-base admission releases access volume-claims \
                  allocator orchestrator",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: &[Step::Tests("--test=histories")],
         schedule: Schedule::Long,
@@ -278,7 +306,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig",
         about: "tests on hosts with their own Docker Engines",
         covers: "agent executor executor-docker task-lifecycle integration/rig",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Shared,
@@ -288,7 +315,6 @@ pub(super) const AREAS: &[Area] = &[
         about: "networks and the ingress, on hosts",
         covers: "dataplane overlay ingress-routes ingress-proxy ingress-acme executor-docker \
                  ingress-traefik ingress-rules",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Shared,
@@ -297,7 +323,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-entry",
         about: "floating addresses and DNS records, on hosts",
         covers: "ingress-entry ingress-rules ingress-dns ingress-acme",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Shared,
@@ -306,7 +331,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-docker",
         about: "the Engine API and stock engines, on hosts",
         covers: "docker-server docker-api docker-json swarm-import",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Shared,
@@ -316,7 +340,6 @@ pub(super) const AREAS: &[Area] = &[
         about: "compose projects, images and users, on hosts",
         covers: "compose deploy run-options executor-docker image-archive registry-auth policy \
                  access privileges releases admission build-runner git-runner integration/apps",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Shared,
@@ -326,7 +349,6 @@ pub(super) const AREAS: &[Area] = &[
         about: "volumes, host paths, project data and moves, on hosts",
         covers: "volume-claims volume-runner sandbox compose deploy crates/api/control/src/volume \
                  admission volume-replica crates/shell/executor-docker/src/volumes",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Shared,
@@ -336,7 +358,6 @@ pub(super) const AREAS: &[Area] = &[
         about: "replicated volumes beside every other operation on data, with a fake DRBD",
         covers: "volume-replication volume-replication-lifecycle volume-drbd volume-replica \
                  volume-operations volume-runner",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Shared,
@@ -345,7 +366,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-recipes",
         about: "the manual's clustered databases, through maintenance and power cuts",
         covers: "members docs/recipes",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Shared,
@@ -354,7 +374,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-undo",
         about: "upgrades of PostgreSQL and MariaDB, their snapshots and their undo, on hosts",
         covers: "volume-operations volume-runner releases",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Shared,
@@ -364,7 +383,6 @@ pub(super) const AREAS: &[Area] = &[
         about: "backups, restores and the recovery of nodes, on hosts",
         covers: "volume-claims volume-operations volume-runner sandbox web-console stack-copies \
                  crates/api/control/src/volume crates/api/control/src/node_loss",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Shared,
@@ -373,7 +391,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-machines",
         about: "setting up machines over SSH, and the tutorial",
         covers: "provision packaging docs/tutorial.md docs/guides/restore-one-file.md",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Shared,
@@ -383,7 +400,6 @@ pub(super) const AREAS: &[Area] = &[
         about: "an upgraded cluster with two engines, NAT, a small MTU and a wrong clock",
         covers: "dataplane overlay ingress-proxy ingress-rules ingress-entry transport provision \
                  docs/tutorial.md integration/rig/hosts.sh",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Long,
@@ -396,7 +412,6 @@ pub(super) const AREAS: &[Area] = &[
                  integration/rig/drbd/bed.py integration/rig/drbd/bucket.py \
                  integration/tests/rig/postgres-image.sh integration/rig/sshd.sh \
                  integration/rig/hosts.sh integration/rig/weed.sh",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: &[Step::Script("integration/rig/drill/drill.py")],
         schedule: Schedule::Long,
@@ -405,7 +420,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "rig-engines",
         about: "some tests on hosts again, with an older engine and mixed ones",
         covers: "executor-docker docker-server",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: &[
             Step::OnEngines("system", &OLD_ENGINE_MODULES),
@@ -418,7 +432,6 @@ pub(super) const AREAS: &[Area] = &[
         about: "two emulated machines with systemd, through an upgrade and a reboot",
         covers: "packaging provision dataplane swarmd integration/rig/cluster.sh \
                  integration/rig/machines.sh integration/rig/sshd.sh",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: &[Step::Script("integration/rig/cluster.sh")],
         schedule: Schedule::Emulated,
@@ -430,7 +443,6 @@ pub(super) const AREAS: &[Area] = &[
                  crates/shell/manager/src/leader/reboots.rs integration/rig/reboots.sh \
                  integration/rig/machines.sh integration/rig/sshd.sh \
                  integration/rig/swarmctl-driver-qemu",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: &[Step::Script("integration/rig/reboots.sh")],
         schedule: Schedule::Emulated,
@@ -440,7 +452,6 @@ pub(super) const AREAS: &[Area] = &[
         about: "two emulated machines from a cloud image, with the built-in driver for QEMU",
         covers: "provision packaging integration/rig/cloud-image.sh integration/rig/machines.sh \
                  integration/rig/sshd.sh",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: &[Step::Script("integration/rig/cloud-image.sh")],
         schedule: Schedule::Emulated,
@@ -451,7 +462,6 @@ pub(super) const AREAS: &[Area] = &[
         covers: "packaging xtask/src/package xtask/src/package.rs xtask/src/release \
                  xtask/src/release.rs integration/platforms.sh Cargo.lock",
         // The script builds its own programs.
-        runs: "crates cmd xtask integration/fixtures",
         builds: &[],
         steps: &[Step::PlainScript("integration/platforms.sh")],
         schedule: Schedule::Emulated,
@@ -460,7 +470,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "drbd",
         about: "what replicated volumes assume about DRBD, on emulated machines",
         covers: "integration/rig/drbd integration/rig/machines.sh integration/rig/small-init.sh",
-        runs: "",
         builds: &[],
         steps: &[Step::PlainScript("integration/rig/drbd/suite.py")],
         schedule: Schedule::Emulated,
@@ -469,7 +478,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "replication",
         about: "a replicated volume through power cuts and partitions, on emulated machines",
         covers: REPLICATION,
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: &[Step::Script("integration/rig/drbd/cluster.py")],
         schedule: Schedule::Emulated,
@@ -478,30 +486,14 @@ pub(super) const AREAS: &[Area] = &[
         name: "replication-life",
         about: "a replicated volume from its conversion to its removal, on emulated machines",
         covers: REPLICATION,
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: &[Step::Script("integration/rig/drbd/life.py")],
-        schedule: Schedule::Emulated,
-    },
-    Area {
-        name: "drill-replicated",
-        about: "the drill with replicated volumes, on emulated machines with systemd",
-        covers: "deploy releases provision ingress-entry volume-operations volume-replication \
-                 crates/api/control/src/node_loss integration/apps integration/rig/drill \
-                 integration/rig/drbd/bed.py integration/rig/drbd/bucket.py \
-                 integration/tests/rig/postgres-image.sh integration/rig/sshd.sh \
-                 integration/rig/machines.sh integration/rig/s3-any-clock.sh \
-                 volume-replication-lifecycle volume-replica volume-drbd",
-        runs: CLUSTERS,
-        builds: PROGRAMS,
-        steps: &[Step::Script("integration/rig/drill/drill.py --replicated")],
         schedule: Schedule::Emulated,
     },
     Area {
         name: "requests",
         about: "100,000 requests while tasks are replaced",
         covers: "dataplane ingress-proxy",
-        runs: CLUSTERS,
         builds: PROGRAMS,
         steps: RIG_TESTS,
         schedule: Schedule::Alone,
@@ -510,7 +502,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "shell-sim",
         about: "managers over a simulated network, with planted bugs",
         covers: "shell-sim manager raft-store transport agent",
-        runs: "shell-sim",
         builds: &[],
         steps: &[Step::Tests("--test=seeds")],
         schedule: Schedule::Long,
@@ -519,7 +510,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "torture",
         about: "random faults on real clusters",
         covers: "torture raft-node disk-storage raft-store manager",
-        runs: "torture swarmd swarmctl",
         builds: PROGRAMS,
         steps: &[Step::Tests("--test=smoke")],
         schedule: Schedule::Alone,
@@ -528,7 +518,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "sim",
         about: "500 fixed and 600 fresh seeds of the simulator, and its determinism",
         covers: "crates/core control access reboots releases sim invariants swarm-sim",
-        runs: "swarm-sim",
         builds: &[BUILD_SIMULATOR],
         steps: &[
             Step::Program("sim/swarm-sim --twice --seed 1 --seeds 3"),
@@ -542,7 +531,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "planted-bugs",
         about: "the simulator must find the bugs that are planted in it",
         covers: "sim invariants leadership swarm-sim",
-        runs: "swarm-sim",
         builds: &[BUILD_SIMULATOR],
         steps: &[Step::Program("sim/swarm-sim --bugs")],
         schedule: Schedule::Alone,
@@ -552,16 +540,14 @@ pub(super) const AREAS: &[Area] = &[
         about: "unit tests must notice when a rule that protects data is turned off",
         covers: "control admission releases access monitoring members volume-claims \
                  volume-operations allocator integration/planted_rules.py",
-        runs: "control admission releases access",
         builds: &[],
-        steps: &[PLANT_RULES],
+        steps: &[Step::PlainScript("integration/planted_rules.py")],
         schedule: Schedule::Alone,
     },
     Area {
         name: "instructions",
         about: "instruction counts of the leader's work and of hot paths",
         covers: "scheduler orchestrator cluster-state growth",
-        runs: "growth scheduler orchestrator xtask",
         builds: &[
             BUILD_SIMULATOR,
             "build --locked --profile=dist -p scheduler --example hot_paths",
@@ -574,7 +560,6 @@ pub(super) const AREAS: &[Area] = &[
         name: "rustdoc",
         about: "the documentation of the crates builds without warnings",
         covers: "crates",
-        runs: "crates cmd integration shell-sim torture xtask",
         builds: &[],
         steps: &[Step::Cargo("doc --locked --workspace --no-default-features --no-deps --lib")],
         schedule: Schedule::Alone,
@@ -717,10 +702,18 @@ mod tests {
 
     #[test]
     fn real_clusters_run_optimized_programs_with_their_allocator() {
-        for area in AREAS.iter().filter(|area| area.runs.contains("swarmd")) {
+        let runs_clusters = |area: &&Area| area.steps == RIG_TESTS || area.steps == LOOPBACK_TESTS;
+        for area in AREAS.iter().filter(runs_clusters) {
             assert!(area.programs().ends_with("release"), "{}", area.name);
         }
         assert!(!PROGRAMS[0].contains("features"));
+    }
+
+    #[test]
+    fn the_areas_with_a_turn_of_their_own_exist() {
+        for name in RELEASE_AREAS.iter().chain(&DRBD_AREAS) {
+            named(name).unwrap();
+        }
     }
 
     #[test]

@@ -1,18 +1,16 @@
 //! What the soak needs from Git, cargo and the environment.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::ensure;
 
-use super::inputs::Sources;
 use super::record::Stamp;
 use super::suites::{self, Suite};
 use crate::workspace::{Workspace, cargo, root, stdout_of, target_dir};
 
-const RECORD: &str = "integration/soak-record.txt";
+pub(super) const RECORD: &str = "integration/soak-record.txt";
 
 /// Leaves out the record, and a new version of it that an interruption has left.
 const WITHOUT_RECORD: &str = ":!integration/soak-record.*";
@@ -29,6 +27,13 @@ const OVERRIDING_VARIABLES: [&str; 8] = [
     "TORTURE_SEED",
 ];
 
+/// What has happened since a commit.
+pub(super) struct Changes {
+    pub(super) commits: usize,
+    /// The paths that differ from it, also through uncommitted changes.
+    pub(super) files: Vec<String>,
+}
+
 /// The sources under test, and their builds.
 pub(super) trait Checkout {
     /// Returns the path of the record.
@@ -37,11 +42,13 @@ pub(super) trait Checkout {
     /// Returns the directory of the logs.
     fn logs(&self) -> PathBuf;
 
-    /// Reads the sources as they are now.
-    fn sources(&self) -> anyhow::Result<Sources>;
+    fn workspace(&self) -> &Workspace;
 
-    /// Returns the present commit and date.
-    fn stamp(&self) -> anyhow::Result<Stamp>;
+    /// Returns `None` if the repository lacks the commit.
+    fn changes_since(&self, commit: &str) -> Option<Changes>;
+
+    /// Returns the present commit and date, or `None` while there are uncommitted changes.
+    fn stamp(&self) -> anyhow::Result<Option<Stamp>>;
 
     /// Builds the test programs that these options of cargo select, and lists their tests.
     fn suites(&self, targets: &BTreeSet<&str>) -> anyhow::Result<Vec<Suite>>;
@@ -54,7 +61,7 @@ pub(super) trait Checkout {
 }
 
 /// The working tree that this program was built from.
-pub(super) struct WorkingTree;
+pub(super) struct WorkingTree(pub(super) Workspace);
 
 impl Checkout for WorkingTree {
     fn record(&self) -> PathBuf {
@@ -65,26 +72,27 @@ impl Checkout for WorkingTree {
         target_dir().join("soak")
     }
 
-    fn sources(&self) -> anyhow::Result<Sources> {
-        let list =
-            git(&["ls-files", "-z", "--cached", "--others", "--exclude-standard", WITHOUT_RECORD])?;
-        let paths: Vec<_> = list.split('\0').filter(|path| root().join(path).is_file()).collect();
-        let hashes = git(&[&["hash-object", "--"], &paths[..]].concat())?;
-        let files: BTreeMap<_, _> =
-            paths.into_iter().map(String::from).zip(hashes.lines().map(String::from)).collect();
-
-        let read = |path: &str| fs::read_to_string(root().join(path)).ok();
-        Ok(Sources::new(Workspace::load()?, files, read))
+    fn workspace(&self) -> &Workspace {
+        &self.0
     }
 
-    fn stamp(&self) -> anyhow::Result<Stamp> {
-        let mut commit = git(&["rev-parse", "--short=8", "HEAD"])?.trim().to_owned();
+    fn changes_since(&self, commit: &str) -> Option<Changes> {
+        let commits = git(&["rev-list", "--count", &format!("{commit}..HEAD")]).ok()?;
+        let changed = git(&["diff", "--name-only", "--no-renames", commit, "--"]).ok()?;
+        let new = git(&["ls-files", "--others", "--exclude-standard"]).ok()?;
+
+        let files = changed.lines().chain(new.lines()).map(str::to_owned).collect();
+        Some(Changes { commits: commits.trim().parse().ok()?, files })
+    }
+
+    fn stamp(&self) -> anyhow::Result<Option<Stamp>> {
         if !git(&["status", "--porcelain", "--", WITHOUT_RECORD])?.is_empty() {
-            commit.push('+');
+            return Ok(None);
         }
 
+        let commit = git(&["rev-parse", "--short=8", "HEAD"])?.trim().to_owned();
         let date = stdout_of(Command::new("date").args(["-u", "+%F"]))?.trim().to_owned();
-        Ok(Stamp { date, commit })
+        Ok(Some(Stamp { date, commit }))
     }
 
     fn suites(&self, targets: &BTreeSet<&str>) -> anyhow::Result<Vec<Suite>> {

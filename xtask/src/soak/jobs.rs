@@ -11,7 +11,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use super::areas::{self, Area, Step};
-use super::record::Record;
+use super::record::{Outcome, Record};
 use super::suites::{Suite, Test};
 use super::supervisor;
 use crate::workspace::{cargo, root, target_dir};
@@ -21,6 +21,9 @@ pub(crate) const MISSED_TARGET: &str = "MISSED TARGET: ";
 
 /// The exit code of a [`Step::Measure`] whose only findings are missed targets.
 pub(crate) const ONLY_TARGETS_MISSED: u8 = 3;
+
+/// The exit code of a [`Step::PlainScript`] that cannot get what it needs.
+const SKIPPED: i32 = 77;
 
 /// What a test program prints if it has found the one test, and that has passed.
 const ONE_TEST_PASSED: &str = "test result: ok. 1 passed;";
@@ -38,24 +41,6 @@ pub(super) struct Job {
 struct SuiteTest {
     suite: Suite,
     name: String,
-}
-
-/// The test that a job runs, as its name says.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct TestId<'a> {
-    pub(super) package: &'a str,
-    pub(super) target: &'a str,
-    /// The name of the test, with its modules.
-    pub(super) path: &'a str,
-}
-
-impl<'a> TestId<'a> {
-    /// Returns `None` for the job of a command.
-    pub(super) fn of_job(name: &'a str) -> Option<Self> {
-        let mut words = name.split(' ');
-        let (package, target) = words.next()?.split_once('/')?;
-        Some(Self { package, target, path: words.next()? })
-    }
 }
 
 /// Returns all jobs of an area.
@@ -109,13 +94,14 @@ impl Job {
             return;
         }
 
-        let failure = record.result(self.area.name, &self.name).filter(|entry| !entry.passed);
+        let last = record.result(self.area.name, &self.name);
+        let failure = last.filter(|entry| entry.outcome == Outcome::Failed);
         let failed_seed = failure.and_then(|entry| entry.first_seed);
         self.first_seed = Some(failed_seed.unwrap_or_else(areas::fresh_seed));
     }
 
     /// Runs the job, and fails if it does.
-    pub(super) fn run(&self, lane: usize, log_path: &Path) -> anyhow::Result<()> {
+    pub(super) fn run(&self, lane: usize, log_path: &Path) -> anyhow::Result<Outcome> {
         let mut command = self.command();
         // With CI set, a test that cannot run on this machine fails instead of being skipped.
         command.env("CI", "true").env("RIG_LANE", lane.to_string());
@@ -126,6 +112,9 @@ impl Job {
         writeln!(log, "== {command:?}")?;
         let status = supervisor::run(&command, self.area.job_time_limit(), log)?;
 
+        if matches!(self.step, Step::PlainScript(_)) && status.code() == Some(SKIPPED) {
+            return Ok(Outcome::Skipped);
+        }
         let has_only_missed_targets = matches!(self.step, Step::Measure(_))
             && status.code() == Some(ONLY_TARGETS_MISSED.into());
         ensure!(status.success() || has_only_missed_targets, status);
@@ -134,7 +123,7 @@ impl Job {
         if self.test.is_some() {
             ensure!(read_log(log_path).contains(ONE_TEST_PASSED), "the test did not run");
         }
-        Ok(())
+        Ok(Outcome::Passed)
     }
 
     fn command(&self) -> Command {
@@ -215,7 +204,6 @@ mod tests {
         let expected = ["system", "like-29,system,28"]
             .map(|engines| format!("integration/rig overlay::a on {engines}"));
         assert_eq!(names, expected);
-        assert_eq!(TestId::of_job(names[0]).unwrap().path, "overlay::a");
 
         let engines = ("RIG_ENGINES".as_ref(), Some("system".as_ref()));
         assert!(jobs[0].command().get_envs().any(|variable| variable == engines));
@@ -228,12 +216,11 @@ mod tests {
     }
 
     #[test]
-    fn commands_have_their_own_logs_and_are_not_taken_for_tests() {
+    fn commands_have_their_own_logs() {
         for area in AREAS.iter().filter(|area| area.test_targets().is_empty()) {
             let jobs = of_area(area, &[]).unwrap();
             let logs: BTreeSet<_> = jobs.iter().map(|job| job.log_path(Path::new(""))).collect();
             assert_eq!(logs.len(), area.steps.len(), "{}", area.name);
-            assert!(jobs.iter().all(|job| TestId::of_job(&job.name).is_none()), "{}", area.name);
         }
     }
 
@@ -243,9 +230,9 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("record.txt");
             let job = "$ sim/swarm-sim --seeds 100 --ticks 10000";
-            let entry =
-                format!("{result} 0:37 2027-01-02 35134313 {job}  #b/c\n  first seed: 1700");
-            fs::write(&path, format!("[sim] 0 of 1 passed in 0:37  #a\n{entry}\n")).unwrap();
+            let text =
+                format!("[sim] 2027-01-02 35134313\n{result} 0:37 {job}\n  first seed: 1700");
+            fs::write(&path, text).unwrap();
             let record = Record::load(path).unwrap();
 
             let mut jobs = of_area(named("sim").unwrap(), &[]).unwrap();
@@ -268,20 +255,26 @@ mod tests {
     }
 
     #[test]
-    fn only_a_measurement_may_end_with_the_code_for_missed_targets() {
+    fn only_a_measurement_may_miss_targets_and_only_a_script_may_be_skipped() {
         let dir = tempfile::tempdir().unwrap();
-        let passes = |step| {
+        let outcome = |step| {
             let job =
                 Job { area: &AREAS[0], name: String::new(), step, test: None, first_seed: None };
-            job.run(1, &dir.path().join("log")).is_ok()
+            job.run(1, &dir.path().join("log")).unwrap_or(Outcome::Failed)
         };
 
         // The shell splits words at tabs too.
-        assert!(passes(Step::Measure("/bin/sh -c exit\t3")));
-        assert!(!passes(Step::Measure("/bin/sh -c exit\t1")));
-        assert!(!passes(Step::Program("/bin/sh -c exit\t3")));
-        assert!(!passes(Step::Cargo("--no-such-flag")));
-        assert!(passes(Step::Cargo("--version")));
+        for (step, expected) in [
+            (Step::Measure("/bin/sh -c exit\t3"), Outcome::Passed),
+            (Step::Measure("/bin/sh -c exit\t1"), Outcome::Failed),
+            (Step::Program("/bin/sh -c exit\t3"), Outcome::Failed),
+            (Step::Program("/bin/sh -c exit\t77"), Outcome::Failed),
+            (Step::PlainScript("/bin/sh -c exit\t77"), Outcome::Skipped),
+            (Step::Cargo("--no-such-flag"), Outcome::Failed),
+            (Step::Cargo("--version"), Outcome::Passed),
+        ] {
+            assert_eq!(outcome(step), expected, "{step:?}");
+        }
     }
 
     #[test]

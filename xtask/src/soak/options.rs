@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 
-use super::areas::{self, AREAS, Area};
-use super::plan::{self, Status};
+use super::areas::{self, Area, Schedule, Turn};
+use super::plan::Status;
 
-const USAGE: &str = "usage: cargo xtask soak [--list | --check] [--emulated] [--changed] [--force] \
-                     [--lanes 1..9] [--minutes N] [--only AREA]... [--filter TEXT]";
+const USAGE: &str = "usage: cargo xtask soak [--list | --check] [--next | --changed | --only AREA...] \
+                     [--force] [--lanes 1..9] [--minutes N] [--filter TEXT]";
 
 /// Tests of real clusters mostly wait, so there are more lanes than a small machine has cores.
 const LANES_DEFAULT: usize = 3;
@@ -22,35 +22,41 @@ pub(super) enum Mode {
     Check,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Selection {
+    /// The areas of the release check.
+    Release,
+    /// What runs after a change has landed: the next area in the rotation, and real DRBD if due.
+    Next,
+    /// The areas that cover a change, apart from those on emulated machines.
+    Changed,
+    Named(Vec<&'static str>),
+}
+
 pub(super) struct Options {
     pub(super) mode: Mode,
+    pub(super) selection: Selection,
+    /// Whether areas that have passed run again.
+    pub(super) is_forced: bool,
     pub(super) lanes: usize,
     /// The time, with the builds, after which no job starts.
     pub(super) time_limit: Option<Duration>,
-    pub(super) areas: Vec<&'static Area>,
     /// Only jobs whose names contain this text run.
     pub(super) filter: String,
-    /// Whether `--only` has named the areas.
-    is_named: bool,
-    /// Whether this is the second run.
-    is_emulated: bool,
-    /// The best status with which a job runs, if an option has set it.
-    due_from: Option<Status>,
 }
 
 impl Options {
     pub(super) fn parse(args: &[String]) -> anyhow::Result<Self> {
         let mut options = Self {
             mode: Mode::Run,
+            selection: Selection::Release,
+            is_forced: false,
             lanes: LANES_DEFAULT,
             time_limit: None,
-            areas: AREAS.iter().collect(),
             filter: String::new(),
-            is_named: false,
-            is_emulated: false,
-            due_from: None,
         };
 
+        let mut selections = Vec::new();
         let mut named = Vec::new();
         let mut args = args.iter();
         while let Some(arg) = args.next() {
@@ -58,53 +64,54 @@ impl Options {
             match arg.as_str() {
                 "--list" => options.mode = Mode::List,
                 "--check" => options.mode = Mode::Check,
-                "--emulated" => options.is_emulated = true,
-                "--changed" => options.due_from = Some(Status::Changed),
-                "--force" => options.due_from = Some(Status::Passed),
+                "--next" => selections.push(Selection::Next),
+                "--changed" => selections.push(Selection::Changed),
+                "--only" => named.push(areas::named(value()?)?.name),
+                "--force" => options.is_forced = true,
                 "--lanes" => options.lanes = value()?.parse().context(USAGE)?,
                 "--minutes" => {
                     let minutes: u32 = value()?.parse().context(USAGE)?;
                     options.time_limit = Some(Duration::from_secs(60) * minutes);
                 }
-                "--only" => named.push(areas::named(value()?)?.name),
                 "--filter" => options.filter = value()?.clone(),
                 _ => bail!("unknown option {arg}\n{USAGE}"),
             }
         }
         ensure!((1..=9).contains(&options.lanes), USAGE);
-        ensure!(named.is_empty() || !options.is_emulated, "give either --only or --emulated");
 
-        options.is_named = !named.is_empty();
-        if options.is_named {
-            options.areas.retain(|area| named.contains(&area.name));
-        } else if options.is_emulated {
-            options.areas.retain(|area| area.is_emulated());
-        }
+        selections.extend((!named.is_empty()).then_some(Selection::Named(named)));
+        ensure!(selections.len() <= 1, "give only one of --next, --changed and --only");
+        options.selection = selections.pop().unwrap_or(Selection::Release);
         ensure!(
-            options.mode != Mode::Check || options.selects_everything(),
-            "--check applies to the whole record, so it takes no selection"
+            options.mode != Mode::Check || options.is_release_check(),
+            "--check applies to the whole release check, so it takes no selection"
         );
         Ok(options)
     }
 
-    /// Whether an area, or one of its jobs, has to run if it has this status.
-    pub(super) fn is_due(&self, area: &Area, status: Status) -> bool {
-        if self.is_named {
-            return status >= self.due_from.unwrap_or(Status::Stale);
+    /// Whether the command is about an area. `next` names the next one in the rotation.
+    pub(super) fn selects(&self, area: &Area, status: Status, next: Option<&str>) -> bool {
+        let has_changed = status == Status::Changed;
+        match &self.selection {
+            Selection::Release => area.turn() == Turn::Release || self.mode == Mode::List,
+            Selection::Next if area.turn() == Turn::OnChange => has_changed,
+            Selection::Next => next == Some(area.name),
+            Selection::Changed => has_changed && area.schedule != Schedule::Emulated,
+            Selection::Named(names) => names.contains(&area.name),
         }
-
-        let is_in_this_run = area.is_emulated() == self.is_emulated;
-        is_in_this_run && status >= self.due_from.unwrap_or(plan::outdated_from(area))
     }
 
-    /// Whether the command must fail unless the record is complete at its end.
+    /// Whether a selected area begins again, instead of continuing with its jobs that have not
+    /// passed.
+    pub(super) fn begins_again(&self, status: Status) -> bool {
+        let is_outdated = matches!(status, Status::Stale | Status::Changed);
+        let is_repeated = self.is_forced && self.filter.is_empty();
+        is_outdated || is_repeated || self.selection == Selection::Next
+    }
+
+    /// Whether the command must fail unless its areas have passed at its end.
     pub(super) fn is_release_check(&self) -> bool {
-        self.mode != Mode::List && self.selects_everything()
-    }
-
-    fn selects_everything(&self) -> bool {
-        let is_narrowed = self.is_named || self.is_emulated || !self.filter.is_empty();
-        !is_narrowed && self.due_from != Some(Status::Changed)
+        self.mode != Mode::List && self.selection == Selection::Release && self.filter.is_empty()
     }
 }
 
@@ -117,12 +124,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn all_areas_are_selected_unless_some_are_named() {
-        let selected =
-            |line| -> Vec<_> { parse(line).unwrap().areas.iter().map(|area| area.name).collect() };
-        assert_eq!(selected("").len(), AREAS.len());
-        assert_eq!(selected("--only rig --only sim"), ["rig", "sim"]);
-
+    fn wrong_command_lines_are_refused() {
         for wrong in [
             "--only",
             "--only rigg",
@@ -132,7 +134,7 @@ pub(super) mod tests {
             "--minutes -1",
             "--minutes 1h",
             "--filter",
-            "--emulated --only rig",
+            "--next --only rig",
             "--check --only rig",
         ] {
             assert!(parse(wrong).is_err(), "{wrong}");
@@ -140,25 +142,20 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn emulated_machines_run_only_on_request_and_not_for_a_dependency() {
-        use Status::{Changed, Missing, Passed, Stale};
-
-        for (line, area, expected) in [
-            ("", "rig", Some(Stale)),
-            ("--changed", "rig", Some(Changed)),
-            ("--force", "rig", Some(Passed)),
-            ("--emulated", "rig", None),
-            ("", "drbd", None),
-            ("--force", "drbd", None),
-            ("--emulated", "drbd", Some(Changed)),
-            ("--emulated --force", "drbd", Some(Passed)),
-            ("--only drbd", "drbd", Some(Stale)),
-            ("--only drbd --changed", "drbd", Some(Changed)),
+    fn each_selection_has_its_areas() {
+        for (line, status, expected) in [
+            ("", Status::Changed, "rig-data"),
+            ("--list", Status::Passed, "rig rig-data year drbd"),
+            ("--next", Status::Stale, "year"),
+            ("--next", Status::Changed, "year drbd"),
+            ("--changed", Status::Stale, ""),
+            ("--changed", Status::Changed, "rig rig-data year"),
+            ("--only drbd --only rig", Status::Passed, "rig drbd"),
         ] {
             let options = parse(line).unwrap();
-            let is_due = |status: &Status| options.is_due(areas::named(area).unwrap(), *status);
-            let best_due = [Passed, Stale, Changed, Missing].into_iter().find(is_due);
-            assert_eq!(best_due, expected, "{area} with {line:?}");
+            let mut names = vec!["rig", "rig-data", "year", "drbd"];
+            names.retain(|name| options.selects(areas::named(name).unwrap(), status, Some("year")));
+            assert_eq!(names.join(" "), expected, "{line:?} with {status:?}");
         }
     }
 
@@ -167,7 +164,7 @@ pub(super) mod tests {
         for line in ["", "--force", "--lanes 4", "--check"] {
             assert!(parse(line).unwrap().is_release_check(), "{line}");
         }
-        for line in ["--list", "--changed", "--emulated", "--only rig", "--filter a"] {
+        for line in ["--list", "--changed", "--next", "--only rig", "--filter a"] {
             assert!(!parse(line).unwrap().is_release_check(), "{line}");
         }
     }

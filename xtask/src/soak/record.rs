@@ -1,8 +1,8 @@
-//! The last result of every job, in one text file that is meant to be read and committed.
+//! The last run of every area, in one text file that is meant to be read and committed.
 //!
 //! ```text
-//! [year] 1 of 1 passed in 21:07  #LISTING
-//! passed    21:07  2027-01-02  35134313   integration/loopback year::levels_off  #COVERED/INPUTS
+//! [year] 2027-01-02  35134313  1 of 1 passed in 21:07
+//! passed     21:07  integration/loopback year::levels_off
 //!   missed target: private memory in KiB: from 24166 to 30822
 //! ```
 
@@ -13,15 +13,10 @@ use std::{fs, io};
 
 use anyhow::Context;
 
-use super::inputs::Fingerprint;
-
 const HEADER: &str = "\
-# The last result of each test of `cargo xtask soak`, which writes this file. See design/testing.md.
-# Columns: result, minutes:seconds, date, commit (+ with uncommitted changes), test, source hashes.
+# The last run of each area of `cargo xtask soak`, which writes this file. See design/testing.md.
+# An area has a date and a commit. A test has a result, and its time in minutes and seconds.
 ";
-
-/// How the line of a job without a result begins.
-const UNTRIED: &str = "untried ";
 
 /// How a line begins that belongs to the result above it.
 const MISSED_TARGET: &str = "  missed target: ";
@@ -29,40 +24,59 @@ const MISSED_TARGET: &str = "  missed target: ";
 /// Begins another line of that kind.
 const FIRST_SEED: &str = "  first seed: ";
 
-/// Separates the hashes from the part of a line that is for people.
-const HASHES: &str = "  #";
-
-/// When a job ran, and on which commit.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// When the run of an area began, and on which commit.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Stamp {
     pub(super) date: String,
     pub(super) commit: String,
 }
 
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// It has not run since its area began again.
+    #[default]
+    Untried,
+    Failed,
+    /// The machine lacks something that cannot be installed.
+    Skipped,
+    Passed,
+}
+
+impl Outcome {
+    const ALL: [Self; 4] = [Self::Untried, Self::Failed, Self::Skipped, Self::Passed];
+
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::Untried => "untried",
+            Self::Failed => "FAILED",
+            Self::Skipped => "skipped",
+            Self::Passed => "passed",
+        }
+    }
+}
+
 /// The result of one job.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Entry {
-    pub(super) passed: bool,
+    pub(super) outcome: Outcome,
+    /// The time of its last run, or zero.
     pub(super) took: Duration,
-    pub(super) stamp: Stamp,
-    pub(super) sources: Fingerprint,
     pub(super) missed_targets: Vec<String>,
     /// The first seed, if the job ran fresh seeds.
     pub(super) first_seed: Option<u64>,
 }
 
-/// The jobs of one area.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Section {
-    /// The hash of the files in which the jobs were found. It is empty if those are unknown.
-    listing: String,
-    jobs: BTreeMap<String, Option<Entry>>,
+/// The run of one area, which may have been interrupted and continued.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Run {
+    pub(super) stamp: Stamp,
+    pub(super) jobs: BTreeMap<String, Entry>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Record {
     path: PathBuf,
-    sections: BTreeMap<String, Section>,
+    runs: BTreeMap<String, Run>,
 }
 
 impl Record {
@@ -83,15 +97,16 @@ impl Record {
                 )
             })?;
         }
-        Ok(Self { path, sections: reader.sections })
+        Ok(Self { path, runs: reader.runs })
     }
 
     /// Replaces the file in one step, so that an interruption cannot damage it.
     pub(super) fn save(&self) -> anyhow::Result<()> {
         let mut text = HEADER.to_owned();
-        for (area, section) in &self.sections {
-            text += &format!("\n[{area}] {}{HASHES}{}\n", section.totals(), section.listing);
-            text.extend(section.jobs.iter().map(|(job, entry)| format_job(job, entry.as_ref())));
+        for (area, run) in &self.runs {
+            let Stamp { date, commit } = &run.stamp;
+            text += &format!("\n[{area}] {date}  {commit}  {}\n", run.totals());
+            text.extend(run.jobs.iter().map(|(job, entry)| format_job(job, entry)));
         }
 
         let partial = self.path.with_extension("new");
@@ -100,56 +115,55 @@ impl Record {
             .with_context(|| format!("write {}", self.path.display()))
     }
 
-    pub(super) fn jobs(&self, area: &str) -> impl Iterator<Item = &str> {
-        let section = self.sections.get(area);
-        section.into_iter().flat_map(|section| section.jobs.keys().map(String::as_str))
+    pub(super) fn run(&self, area: &str) -> Option<&Run> {
+        self.runs.get(area)
     }
 
     pub(super) fn result(&self, area: &str, job: &str) -> Option<&Entry> {
-        self.sections.get(area)?.jobs.get(job)?.as_ref()
+        self.runs.get(area)?.jobs.get(job)
     }
 
-    pub(super) fn listing(&self, area: &str) -> Option<&str> {
-        Some(&self.sections.get(area)?.listing)
+    /// Begins another run of an area, in which no earlier pass counts. A failure stays until its
+    /// job has run again, and so does each time, which decides the order.
+    pub(super) fn begin(&mut self, area: &str, stamp: Stamp, jobs: &[&str]) {
+        let mut earlier = self.runs.remove(area).map(|run| run.jobs).unwrap_or_default();
+        let jobs = jobs.iter().map(|job| {
+            let mut entry = earlier.remove(*job).unwrap_or_default();
+            if entry.outcome != Outcome::Failed {
+                entry = Entry { took: entry.took, ..Entry::default() };
+            }
+            ((*job).to_owned(), entry)
+        });
+        self.runs.insert(area.to_owned(), Run { stamp, jobs: jobs.collect() });
     }
 
-    /// Returns how many of an area's jobs have passed, and the sum of their times.
-    pub(super) fn totals(&self, area: &str) -> Option<String> {
-        self.sections.get(area).map(Section::totals)
-    }
-
-    /// Replaces the list of an area's jobs, and keeps the results of those that remain. The list
-    /// counts as outdated until [`Self::set_listing`] says where it was found.
-    pub(super) fn set_jobs<'a>(&mut self, area: &str, jobs: impl Iterator<Item = &'a str>) {
-        let mut earlier = self.sections.remove(area).unwrap_or_default().jobs;
-        let jobs = jobs.map(|job| (job.to_owned(), earlier.remove(job).flatten())).collect();
-        self.sections.insert(area.to_owned(), Section { listing: String::new(), jobs });
-    }
-
-    pub(super) fn set_listing(&mut self, area: &str, listing: String) {
-        self.sections.entry(area.to_owned()).or_default().listing = listing;
-    }
-
+    /// Records a result in the run that an area has begun.
     pub(super) fn set_result(&mut self, area: &str, job: &str, entry: Entry) {
-        self.sections.entry(area.to_owned()).or_default().jobs.insert(job.to_owned(), Some(entry));
+        if let Some(run) = self.runs.get_mut(area) {
+            run.jobs.insert(job.to_owned(), entry);
+        }
     }
 }
 
-impl Section {
-    fn totals(&self) -> String {
-        let entries = || self.jobs.values().flatten();
-        let passed = entries().filter(|entry| entry.passed).count();
+impl Run {
+    pub(super) fn has_passed(&self) -> bool {
+        self.jobs.values().all(|entry| entry.outcome == Outcome::Passed)
+    }
+
+    /// Returns how many jobs have passed, and the sum of their times.
+    pub(super) fn totals(&self) -> String {
+        let passed = self.jobs.values().filter(|entry| entry.outcome == Outcome::Passed);
 
         // The file has whole seconds, and the sum must not change when it is read again.
-        let time = Duration::from_secs(entries().map(|entry| entry.took.as_secs()).sum());
-        format!("{passed} of {} passed in {}", self.jobs.len(), format_time(time))
+        let time = Duration::from_secs(passed.clone().map(|entry| entry.took.as_secs()).sum());
+        format!("{} of {} passed in {}", passed.count(), self.jobs.len(), format_time(time))
     }
 }
 
 /// Parses the file line by line.
 #[derive(Default)]
 struct Reader {
-    sections: BTreeMap<String, Section>,
+    runs: BTreeMap<String, Run>,
     area: String,
     job: String,
 }
@@ -162,66 +176,47 @@ impl Reader {
         }
 
         if let Some(heading) = line.strip_prefix('[') {
-            self.area = heading.split_once(']')?.0.to_owned();
-            let listing = heading.rsplit_once(HASHES)?.1.to_owned();
-            self.sections.insert(self.area.clone(), Section { listing, jobs: BTreeMap::new() });
+            let (area, columns) = heading.split_once(']')?;
+            let mut words = columns.split_whitespace().map(str::to_owned);
+            let stamp = Stamp { date: words.next()?, commit: words.next()? };
+            self.area = area.to_owned();
+            self.runs.insert(self.area.clone(), Run { stamp, jobs: BTreeMap::new() });
             return Some(());
         }
 
-        let jobs = &mut self.sections.get_mut(&self.area)?.jobs;
+        let jobs = &mut self.runs.get_mut(&self.area)?.jobs;
         if let Some(target) = line.strip_prefix(MISSED_TARGET) {
-            jobs.get_mut(&self.job)?.as_mut()?.missed_targets.push(target.to_owned());
+            jobs.get_mut(&self.job)?.missed_targets.push(target.to_owned());
         } else if let Some(seed) = line.strip_prefix(FIRST_SEED) {
-            jobs.get_mut(&self.job)?.as_mut()?.first_seed = Some(seed.parse().ok()?);
-        } else if let Some(job) = line.strip_prefix(UNTRIED) {
-            jobs.insert(job.trim_start().to_owned(), None);
+            jobs.get_mut(&self.job)?.first_seed = Some(seed.parse().ok()?);
         } else {
             let (job, entry) = parse_result(line)?;
-            jobs.insert(job.clone(), Some(entry));
+            jobs.insert(job.clone(), entry);
             self.job = job;
         }
         Some(())
     }
 }
 
-fn format_job(job: &str, entry: Option<&Entry>) -> String {
-    let Some(Entry { passed, took, stamp, sources, missed_targets, first_seed }) = entry else {
-        return format!("{UNTRIED:<40}{job}\n");
-    };
-
-    let result = if *passed { "passed" } else { "FAILED" };
-    let Stamp { date, commit } = stamp;
-    let Fingerprint { covered, inputs } = sources;
-    let time = format_time(*took);
-
-    let mut text = format!("{result} {time:>8}  {date}  {commit:<9}  {job}");
-    text += &format!("{HASHES}{covered}/{inputs}\n");
-    text.extend(first_seed.map(|seed| format!("{FIRST_SEED}{seed}\n")));
-    text.extend(missed_targets.iter().map(|target| format!("{MISSED_TARGET}{target}\n")));
+fn format_job(job: &str, entry: &Entry) -> String {
+    let mut text = format!("{:<7} {:>8}  {job}\n", entry.outcome.word(), format_time(entry.took));
+    text.extend(entry.first_seed.map(|seed| format!("{FIRST_SEED}{seed}\n")));
+    text.extend(entry.missed_targets.iter().map(|target| format!("{MISSED_TARGET}{target}\n")));
     text
 }
 
 /// Returns the name of the job, and its result.
 fn parse_result(line: &str) -> Option<(String, Entry)> {
-    let (columns, hashes) = line.rsplit_once(HASHES)?;
-    let (covered, inputs) = hashes.split_once('/')?;
-    let words: Vec<_> = columns.split_whitespace().collect();
-    let [result @ ("passed" | "FAILED"), time, date, commit, ref job @ ..] = words[..] else {
+    let words: Vec<_> = line.split_whitespace().collect();
+    let [word, time, ref job @ ..] = words[..] else {
         return None;
     };
+
+    let outcome = Outcome::ALL.into_iter().find(|outcome| outcome.word() == word)?;
     let (minutes, seconds) = time.split_once(':')?;
     let seconds =
         u64::from(minutes.parse::<u32>().ok()?) * 60 + u64::from(seconds.parse::<u8>().ok()?);
-
-    let entry = Entry {
-        passed: result == "passed",
-        took: Duration::from_secs(seconds),
-        stamp: Stamp { date: date.to_owned(), commit: commit.to_owned() },
-        sources: Fingerprint { covered: covered.to_owned(), inputs: inputs.to_owned() },
-        missed_targets: Vec::new(),
-        first_seed: None,
-    };
-    Some((job.join(" "), entry))
+    Some((job.join(" "), Entry { outcome, took: Duration::from_secs(seconds), ..Entry::default() }))
 }
 
 /// Formats a time as minutes and seconds.
@@ -234,13 +229,14 @@ mod tests {
     use super::*;
 
     const BODY: &str = "
-[rig] 1 of 3 passed in 62:06  #aa
-FAILED     0:01  2027-01-02  35134313+  $ script --flag  #b/c
+[rig] 2027-01-02  35134313  1 of 4 passed in 62:05
+FAILED      0:01  $ script --flag
   first seed: 1700
-passed    62:05  2027-01-03  de36341b   integration/rig a::b on system  #d/e
-  missed target: memory: from 1 to 2  #1
+passed     62:05  integration/rig a::b on system
+  missed target: memory: from 1 to 2
   missed target: speed
-untried                                 integration/rig c
+untried     3:00  integration/rig c
+skipped     0:02  integration/rig d
 ";
 
     fn load(text: &str) -> (tempfile::TempDir, anyhow::Result<Record>) {
@@ -255,8 +251,8 @@ untried                                 integration/rig c
         let (_dir, record) = load(BODY);
         let record = record.unwrap();
         let entry = record.result("rig", "integration/rig a::b on system").unwrap();
-        assert_eq!((entry.passed, entry.took.as_secs()), (true, 3725));
-        assert_eq!(entry.missed_targets, ["memory: from 1 to 2  #1", "speed"]);
+        assert_eq!((entry.outcome, entry.took.as_secs()), (Outcome::Passed, 3725));
+        assert_eq!(entry.missed_targets, ["memory: from 1 to 2", "speed"]);
         assert_eq!(record.result("rig", "$ script --flag").unwrap().first_seed, Some(1700));
 
         record.save().unwrap();
@@ -269,9 +265,8 @@ untried                                 integration/rig c
             ("FAILED", "<<<<<<< HEAD\nFAILED", 3),
             ("FAILED", "failed", 3),
             ("1700", "many", 4),
-            ("62:05", "62", 5),
-            ("  #d/e", "", 5),
-            ("[rig] 1 of 3 passed in 62:06  #aa\n", "", 2),
+            ("passed     62:05", "passed 62", 5),
+            ("[rig] 2027-01-02  35134313  1 of 4 passed in 62:05\n", "", 2),
         ] {
             let error = load(&BODY.replace(old, new)).1.unwrap_err().to_string();
             assert!(error.contains(&format!("record.txt:{line}: invalid line")), "{error}");
@@ -279,10 +274,11 @@ untried                                 integration/rig c
     }
 
     #[test]
-    fn the_record_of_the_repository_is_valid() {
-        use crate::soak::checkout::{Checkout, WorkingTree};
-
-        assert!(WorkingTree.record().exists());
-        Record::load(WorkingTree.record()).unwrap();
+    fn the_record_of_the_repository_is_valid_and_names_only_areas_that_exist() {
+        let path = crate::workspace::root().join(crate::soak::checkout::RECORD);
+        assert!(path.exists());
+        for area in Record::load(path).unwrap().runs.keys() {
+            crate::soak::areas::named(area).unwrap();
+        }
     }
 }

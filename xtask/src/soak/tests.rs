@@ -1,27 +1,24 @@
-//! Whole runs of the soak, with sources in memory and a script in place of the test program.
+//! Whole runs of the soak, with a history in memory and a script in place of the test program.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use super::areas::named;
-use super::checkout::Checkout;
-use super::inputs::Sources;
-use super::inputs::tests::sources_with;
+use super::areas::{AREAS, Turn, named};
+use super::checkout::{Changes, Checkout};
 use super::options::tests::parse;
 use super::plan::{self, Status};
-use super::record::{Entry, Record, Stamp};
+use super::record::{Entry, Outcome, Record, Stamp};
 use super::suites::{Suite, Test, Tier};
-use super::test_file::TestFile;
-use super::{Lock, jobs, soak, summary};
+use super::{Lock, soak, summary};
+use crate::workspace::Workspace;
 
-const MOVES: &str = "integration/tests/rig/moves.rs";
 const POWER: &str = "integration/tests/rig/power.rs";
 const SANDBOX: &str = "crates/shell/sandbox/src/lib.rs";
-const SCHEDULER: &str = "crates/core/scheduler/src/lib.rs";
-const DRBD: &str = "crates/shell/volume-drbd/src/lib.rs";
+const README: &str = "README.md";
 
 /// The tests in the order of their areas, `rig` and `rig-data`.
 const ALL: [&str; 3] = ["power::cut", "moves::first", "moves::second"];
@@ -29,10 +26,12 @@ const NONE: [&str; 0] = [];
 
 struct Fake {
     dir: tempfile::TempDir,
-    files: RefCell<BTreeMap<String, String>>,
+    /// The file that each commit has changed. A commit is named after the length of this list.
+    history: RefCell<Vec<&'static str>>,
+    tests: RefCell<Vec<&'static str>>,
     builds: RefCell<Vec<String>>,
-    /// A file that is edited during each optimized build.
-    edited_in_build: Option<&'static str>,
+    commits_in_build: bool,
+    has_uncommitted_changes: bool,
     variable: Option<&'static str>,
 }
 
@@ -45,27 +44,32 @@ impl Checkout for Fake {
         self.path("logs")
     }
 
-    fn sources(&self) -> anyhow::Result<Sources> {
-        Ok(sources_with(&self.files.borrow()))
+    fn workspace(&self) -> &Workspace {
+        static WORKSPACE: LazyLock<Workspace> = LazyLock::new(|| Workspace::load().unwrap());
+        &WORKSPACE
     }
 
-    fn stamp(&self) -> anyhow::Result<Stamp> {
-        Ok(Stamp { date: "2027-01-02".to_owned(), commit: "35134313".to_owned() })
+    fn changes_since(&self, commit: &str) -> Option<Changes> {
+        let history = self.history.borrow();
+        let later = history.get(commit.parse::<usize>().ok()?..)?;
+        let files = later.iter().map(|file| (*file).to_owned()).collect();
+        Some(Changes { commits: later.len(), files })
+    }
+
+    fn stamp(&self) -> anyhow::Result<Option<Stamp>> {
+        let commit = self.history.borrow().len().to_string();
+        let stamp = Stamp { date: "2027-01-02".to_owned(), commit };
+        Ok((!self.has_uncommitted_changes).then_some(stamp))
     }
 
     fn suites(&self, targets: &BTreeSet<&str>) -> anyhow::Result<Vec<Suite>> {
         self.builds.borrow_mut().extend(targets.iter().map(|target| (*target).to_owned()));
 
-        let mut tests = Vec::new();
-        for (module, path) in [("moves", MOVES), ("power", POWER)] {
-            for function in TestFile::parse(&self.files.borrow()[path]).tests.keys() {
-                tests.push(Test { name: format!("{module}::{function}"), tier: Tier::Soak });
-            }
-        }
+        let test = |name: &&str| Test { name: (*name).to_owned(), tier: Tier::Soak };
         Ok(vec![Suite {
             package: "integration".to_owned(),
             target: "rig".to_owned(),
-            tests,
+            tests: self.tests.borrow().iter().map(test).collect(),
             program: concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fake-test-program.sh").into(),
             dir: self.dir.path().to_owned(),
         }])
@@ -73,8 +77,8 @@ impl Checkout for Fake {
 
     fn build(&self, line: &str) -> anyhow::Result<()> {
         self.builds.borrow_mut().push(line.to_owned());
-        if let Some(path) = self.edited_in_build {
-            self.append(path, "// edited\n");
+        if self.commits_in_build {
+            self.commit(README);
         }
         Ok(())
     }
@@ -86,24 +90,23 @@ impl Checkout for Fake {
 
 impl Fake {
     fn new() -> Self {
-        let fake = Self {
+        Self {
             dir: tempfile::tempdir().unwrap(),
-            files: RefCell::default(),
+            history: RefCell::default(),
+            tests: RefCell::new(ALL.to_vec()),
             builds: RefCell::default(),
-            edited_in_build: None,
+            commits_in_build: false,
+            has_uncommitted_changes: false,
             variable: None,
-        };
-        fake.append(MOVES, "fn helper() {}\n#[test]\nfn first() { 1 }\n#[test]\nfn second() {}\n");
-        fake.append(POWER, "#[test]\nfn cut() {}\n");
-        fake
+        }
     }
 
-    /// Returns a checkout in which all tests have passed, each in less than a second.
+    /// Returns a checkout in which all tests have passed, each in one second.
     fn passed() -> Self {
         let fake = Self::new();
         assert_eq!(fake.run(""), ALL);
         for test in ALL {
-            fake.set_time(test, 0);
+            fake.set_time(test, 1);
         }
         fake
     }
@@ -112,13 +115,8 @@ impl Fake {
         self.dir.path().join(name)
     }
 
-    fn append(&self, path: &str, text: &str) {
-        *self.files.borrow_mut().entry(path.to_owned()).or_default() += text;
-    }
-
-    fn replace(&self, path: &str, old: &str, new: &str) {
-        let edited = self.files.borrow()[path].replace(old, new);
-        self.files.borrow_mut().insert(path.to_owned(), edited);
+    fn commit(&self, file: &'static str) {
+        self.history.borrow_mut().push(file);
     }
 
     /// Sets the commands that a test runs.
@@ -156,34 +154,16 @@ impl Fake {
     }
 
     fn status(&self, area: &str) -> Status {
-        plan::area_status(named(area).unwrap(), &self.load(), &self.sources().unwrap())
+        Status::of(named(area).unwrap(), &self.load(), self)
     }
 
-    /// Records a pass of an area that consists of commands, without running them.
-    fn record_pass(&self, area: &str) {
-        let area = named(area).unwrap();
-        let sources = self.sources().unwrap();
+    /// Records a run of an area with one job, without running it.
+    fn record_run(&self, area: &str, date: &str, outcome: Outcome) {
+        let stamp = Stamp { date: date.to_owned(), ..self.stamp().unwrap().unwrap() };
         let mut record = self.load();
-        for job in jobs::of_area(area, &[]).unwrap() {
-            let entry = Entry {
-                passed: true,
-                took: Duration::ZERO,
-                stamp: self.stamp().unwrap(),
-                sources: sources.fingerprint(area, &job.name),
-                missed_targets: Vec::new(),
-                first_seed: None,
-            };
-            record.set_result(area.name, &job.name, entry);
-        }
-        record.set_listing(area.name, sources.listing(area));
+        record.begin(area, stamp, &["job"]);
+        record.set_result(area, "job", Entry { outcome, ..Entry::default() });
         record.save().unwrap();
-    }
-
-    /// Runs the release check as if there were only two areas with tests and one emulated area.
-    fn release_check(&self, flags: &str) -> Result<(), String> {
-        let mut options = parse(flags).unwrap();
-        options.areas.retain(|area| ["rig", "rig-data", "replication"].contains(&area.name));
-        soak(&options, self).map_err(|error| error.to_string())
     }
 }
 
@@ -211,7 +191,7 @@ fn a_failure_stops_no_other_test_and_only_that_test_is_repeated() {
     );
     assert_eq!(error.lines().count(), 2, "{error}");
     assert_eq!(fake.ran(), ALL);
-    assert_eq!([fake.status("rig"), fake.status("rig-data")], [Status::Passed, Status::Missing]);
+    assert_eq!([fake.status("rig"), fake.status("rig-data")], [Status::Passed, Status::Incomplete]);
 
     fake.script("moves::first", "");
     assert_eq!(fake.run(""), ["moves::first"]);
@@ -224,7 +204,7 @@ fn a_failure_cancels_an_earlier_pass_and_so_does_a_test_that_is_not_found() {
         let fake = Fake::passed();
         fake.script("power::cut", commands);
         assert!(fake.try_run("--force").is_err(), "{commands}");
-        assert_eq!(fake.status("rig"), Status::Missing, "{commands}");
+        assert_eq!(fake.status("rig"), Status::Incomplete, "{commands}");
     }
 }
 
@@ -233,43 +213,52 @@ fn an_interrupted_run_continues_with_the_test_that_was_running() {
     for (index, test) in ALL.iter().enumerate() {
         let fake = Fake::passed();
         fs::copy(fake.path(&format!("record-at-{test}")), fake.record()).unwrap();
-        assert_eq!(fake.status("rig-data"), Status::Missing);
+        assert_eq!(fake.status("rig-data"), Status::Incomplete);
         assert_eq!(fake.run(""), ALL[index..]);
     }
 }
 
 #[test]
-fn an_edit_repeats_only_the_tests_that_it_concerns() {
+fn a_change_repeats_only_the_areas_that_cover_it_and_each_as_a_whole() {
     let fake = Fake::passed();
-    fake.replace(MOVES, "{ 1 }", "{ 2 }");
-    assert_eq!([fake.status("rig"), fake.status("rig-data")], [Status::Passed, Status::Changed]);
-    assert_eq!(fake.run(""), ["moves::first"]);
+    fake.commit(README);
+    assert_eq!(fake.run(""), NONE);
 
-    fake.replace(MOVES, "helper", "other");
-    assert_eq!(fake.run(""), ["moves::first", "moves::second"]);
+    fake.commit(SANDBOX);
+    assert_eq!([fake.status("rig"), fake.status("rig-data")], [Status::Passed, Status::Changed]);
+    assert_eq!(fake.run("--filter first"), ["moves::first"]);
+    assert_eq!(fake.run(""), ["moves::second"]);
+
+    let commit_of = |area| fake.load().run(area).unwrap().stamp.commit.clone();
+    assert_eq!([commit_of("rig"), commit_of("rig-data")], ["0", "2"]);
 }
 
 #[test]
 fn a_new_test_is_due_and_a_removed_one_leaves_the_record() {
     let fake = Fake::passed();
-    fake.append(POWER, "\n#[test]\nfn added() {}\n");
-    assert_eq!(fake.status("rig"), Status::Changed);
-    assert_eq!(fake.run("--changed"), ["power::added"]);
+    fake.tests.borrow_mut()[0] = "power::added";
+    fake.commit(POWER);
 
-    fake.replace(POWER, "#[test]\nfn cut() {}\n", "");
-    assert_eq!(fake.run(""), NONE);
-    assert_eq!(*fake.builds.borrow(), ["--test=rig"]);
-    assert_eq!(Vec::from_iter(fake.load().jobs("rig")), ["integration/rig power::added"]);
-    assert_eq!(fake.status("rig"), Status::Passed);
+    assert_eq!(fake.run(""), ["power::added"]);
+    let record = fake.load();
+    assert_eq!(
+        Vec::from_iter(record.run("rig").unwrap().jobs.keys()),
+        ["integration/rig power::added"]
+    );
 }
 
 #[test]
-fn a_change_to_the_programs_repeats_all_tests_but_changed_selects_those_that_cover_it() {
+fn a_pass_does_not_count_after_many_commits_or_without_its_commit() {
     let fake = Fake::passed();
-    fake.append(SANDBOX, "changed");
-    assert_eq!([fake.status("rig"), fake.status("rig-data")], [Status::Stale, Status::Changed]);
-    assert_eq!(fake.run("--changed"), ["moves::first", "moves::second"]);
-    assert_eq!(fake.run(""), ["power::cut"]);
+    fake.history.borrow_mut().extend([README; 20]);
+    assert_eq!(fake.status("rig"), Status::Passed);
+
+    fake.commit(README);
+    assert_eq!(fake.status("rig"), Status::Stale);
+    assert_eq!(fake.run(""), ALL);
+
+    fake.history.borrow_mut().clear();
+    assert_eq!(fake.status("rig"), Status::Changed);
 }
 
 #[test]
@@ -289,7 +278,7 @@ fn tests_that_have_never_run_start_first_and_then_those_that_have_failed() {
     assert!(fake.try_run("--force --filter first").is_err());
 
     fake.script("moves::first", "");
-    fake.append(MOVES, "#[test]\nfn untried() {}\n");
+    fake.tests.borrow_mut().push("moves::untried");
     let expected = ["moves::untried", "moves::first", "moves::second", "power::cut"];
     assert_eq!(fake.run("--force"), expected);
 }
@@ -298,7 +287,7 @@ fn tests_that_have_never_run_start_first_and_then_those_that_have_failed() {
 fn no_test_starts_after_the_time_limit_and_the_next_run_continues() {
     let fake = Fake::new();
     assert_eq!(fake.run("--minutes 0"), NONE);
-    assert_eq!(fake.status("rig"), Status::Missing);
+    assert_eq!(fake.status("rig"), Status::Incomplete);
 
     // The limit passes during the first test at the latest, which still gets its result.
     fake.script("power::cut", "sleep 2");
@@ -328,39 +317,47 @@ fn a_missed_target_is_recorded_and_reported_but_hides_no_failure() {
 }
 
 #[test]
-fn nothing_is_recorded_for_other_engines_or_for_files_that_changed_during_the_builds() {
-    let fake = Fake { variable: Some("RIG_ENGINES"), ..Fake::new() };
-    assert_eq!(fake.run(""), ALL);
-    assert_eq!(fake.run(""), ALL);
-
-    // The edit is undone, but it may be what was built.
-    let mut fake = Fake { edited_in_build: Some(POWER), ..Fake::new() };
-    assert_eq!(fake.run(""), ALL);
-    fake.edited_in_build = None;
-    fake.replace(POWER, "// edited\n", "");
-    assert_eq!(fake.run(""), ["power::cut"]);
+fn nothing_is_recorded_unless_the_results_describe_one_commit() {
+    for fake in [
+        Fake { variable: Some("RIG_ENGINES"), ..Fake::new() },
+        Fake { commits_in_build: true, ..Fake::new() },
+        Fake { has_uncommitted_changes: true, ..Fake::new() },
+    ] {
+        fs::write(fake.record(), "").unwrap();
+        assert_eq!(fake.run(""), ALL);
+        assert_eq!(fs::read_to_string(fake.record()).unwrap(), "");
+    }
 }
 
 #[test]
-fn the_release_check_refuses_an_outdated_second_run_and_does_not_start_it() {
-    let refusal = "the record is outdated for replication\nhint: run `cargo xtask soak --emulated`";
+fn the_release_check_needs_a_pass_of_each_of_its_areas_and_of_no_other() {
     let fake = Fake::new();
-    assert_eq!(fake.release_check("--lanes 1").unwrap_err(), refusal);
-    assert_eq!(fake.ran(), ALL);
+    let check = || soak(&parse("--check").unwrap(), &fake).map_err(|error| error.to_string());
+    for area in AREAS.iter().filter(|area| area.turn() == Turn::Release) {
+        assert!(check().unwrap_err().contains(area.name));
+        fake.record_run(area.name, "2027-01-02", Outcome::Passed);
+    }
+    check().unwrap();
 
-    fake.record_pass("replication");
-    fake.release_check("--check").unwrap();
+    fake.record_run("drill", "2027-01-02", Outcome::Skipped);
+    fake.commit("crates/shell/git-runner/src/lib.rs");
+    let refusal = "the record is outdated for loopback, rig-compose, drill\n";
+    assert!(check().unwrap_err().starts_with(refusal), "{:?}", check());
+}
 
-    // The emulated machines run the scheduler, but are not there to test it.
-    fake.append(SCHEDULER, "changed");
-    let error = fake.release_check("--check").unwrap_err();
-    assert_eq!(error, "the record is outdated for rig, rig-data\nhint: run `cargo xtask soak`");
-    assert_eq!(fake.ran(), ALL);
-    fake.release_check("").unwrap();
-    assert_eq!(fake.status("replication"), Status::Stale);
+#[test]
+fn the_rotation_takes_the_area_that_has_waited_longest_whatever_its_result() {
+    let fake = Fake::new();
+    let next = || plan::next_in_rotation(&fake.load()).unwrap().name;
+    for area in AREAS.iter().filter(|area| area.name != "year") {
+        fake.record_run(area.name, "2027-01-03", Outcome::Failed);
+    }
+    fake.record_run("loopback", "2027-01-01", Outcome::Passed);
+    fake.record_run("torture", "2027-01-02", Outcome::Passed);
+    assert_eq!(next(), "year");
 
-    fake.append(DRBD, "changed");
-    assert_eq!(fake.release_check("").unwrap_err(), refusal);
+    fake.record_run("year", "2027-01-04", Outcome::Failed);
+    assert_eq!(next(), "torture");
 }
 
 #[test]
