@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use wire::swarm::v1::disk_status::State;
 use wire::swarm::v1::member::{Reachability, Role};
-use wire::swarm::v1::{DiskStatus, Member, StatusRequest, StatusResponse};
+use wire::swarm::v1::{DiskStatus, ManagerProblem, Member, StatusRequest, StatusResponse};
 
 use crate::client::{Client, call};
 use crate::error::Result;
@@ -92,8 +92,9 @@ fn text(status: &StatusResponse) -> String {
 /// Returns how many more managers can fail without quorum loss.
 pub(crate) fn fault_tolerance(s: &StatusResponse) -> usize {
     let voters = || s.members.iter().filter(|m| m.role() != Role::Learner);
-    let reachable = voters().filter(|member| member.is_up()).count();
-    let spare = types::quorum::margin(reachable, voters().count());
+    let is_storing = |member: &Member| !member.problems.iter().any(ManagerProblem::stops_log);
+    let working = voters().filter(|member| member.is_up() && is_storing(member)).count();
+    let spare = types::quorum::margin(working, voters().count());
     if s.has_quorum { spare } else { 0 }
 }
 

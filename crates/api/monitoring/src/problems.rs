@@ -44,9 +44,21 @@ pub struct Managers {
 impl Managers {
     /// How many more managers may fail before writes stop.
     pub fn margin(&self) -> usize {
-        let voters = || self.members.iter().filter(|member| member.voter);
-        let there = voters().filter(|member| member.reachable).count();
-        types::quorum::margin(there, voters().count()) * usize::from(self.has_quorum)
+        let margin = types::quorum::margin(self.working_voters(), self.voters().count());
+        margin * usize::from(self.has_quorum)
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.voter)
+    }
+
+    /// Counts the voters that answer, and can store a write.
+    fn working_voters(&self) -> usize {
+        self.voters().filter(|member| member.reachable && self.is_storing(member.node_id)).count()
+    }
+
+    fn is_storing(&self, manager: NodeId) -> bool {
+        !self.problems.iter().any(|(node, problem)| *node == manager && problem.stops_log())
     }
 }
 
@@ -101,12 +113,32 @@ fn unreachable_node_hint(state: &State, node: NodeId) -> String {
     format!("`swarmd status` on {name} says why it is away; if it is gone for good, run {steps}")
 }
 
+/// Returns what would restore the quorum, if there is none.
+fn quorum_hint(state: &State, managers: &Managers) -> Option<String> {
+    if !managers.has_quorum {
+        let hint = "start the managers that are down; `swarmctl cluster status` lists them";
+        return Some(hint.to_owned());
+    }
+
+    // A manager that cannot store its log still answers, so the leader stays. An only manager has
+    // no quorum to lose, and reports its own problem.
+    let voters = managers.voters().count();
+    if voters == 1 || managers.working_voters() >= types::quorum::majority(voters) {
+        return None;
+    }
+
+    let stuck = managers.voters().find(|member| !managers.is_storing(member.node_id))?;
+    let name = state.node_name(stuck.node_id);
+    Some(format!("manager {name} cannot store its log; `swarmctl cluster status` says why"))
+}
+
 fn of_managers(state: &State, managers: &Managers) -> Vec<Problem> {
     let mut problems = Vec::new();
-    if !managers.has_quorum {
-        let text = "the cluster has no quorum, so nothing can change and no task is replaced\n\
-                    hint: start the managers that are down; `swarmctl cluster status` lists them";
-        problems.push(problem("no-quorum", true, ("cluster", ""), text));
+    if let Some(hint) = quorum_hint(state, managers) {
+        let text = format!(
+            "the cluster has no quorum, so nothing can change and no task is replaced\nhint: {hint}"
+        );
+        problems.push(problem("no-quorum", true, ("cluster", ""), &text));
     }
     for member in managers.members.iter().filter(|m| !m.reachable) {
         let (name, margin) = (state.node_name(member.node_id), managers.margin());
@@ -408,6 +440,35 @@ mod tests {
     use types::{ServiceId, ServiceSpec};
 
     use super::*;
+
+    #[test]
+    fn a_manager_with_a_full_disk_counts_as_missing() {
+        // w: works, f: has a full disk, x: is unreachable.
+        let cases = [("www", 1, false), ("wwf", 0, false), ("wxf", 0, true), ("wff", 0, true)];
+        for (letters, margin, is_lost) in cases.into_iter().chain([("f", 0, false)]) {
+            let mut managers = Managers { has_quorum: true, ..Managers::default() };
+            for (raft_id, letter) in (1u64..).zip(letters.chars()) {
+                let node_id = test_state::node_id(raft_id.into());
+                managers.members.push(Member {
+                    raft_id,
+                    node_id,
+                    addr: String::new(),
+                    leader: raft_id == 1,
+                    voter: true,
+                    reachable: letter != 'x',
+                    match_index: 0,
+                });
+                if letter == 'f' {
+                    let full = pb::ManagerProblem { kind: "disk-full".into(), message: "".into() };
+                    managers.problems.push((node_id, full));
+                }
+            }
+
+            let problems = of_managers(&State::default(), &managers);
+            let is_reported = problems.iter().any(|problem| problem.kind == "no-quorum");
+            assert_eq!((managers.margin(), is_reported), (margin, is_lost), "{letters}");
+        }
+    }
 
     #[test]
     fn a_node_that_must_be_upgraded_is_a_problem_that_says_so() {

@@ -1,7 +1,7 @@
 //! What a manager's status says about the other managers.
 
-use crate::swarm::v1::Member;
 use crate::swarm::v1::member::Reachability;
+use crate::swarm::v1::{ManagerProblem, Member};
 
 impl Member {
     /// Returns whether the manager that has reported this member knows it to be reachable.
@@ -12,6 +12,13 @@ impl Member {
             // A follower does not track other followers, but has the versions of those that answer.
             Reachability::Unspecified => !self.version.is_empty(),
         }
+    }
+}
+
+impl ManagerProblem {
+    /// Returns whether the manager stores no entries, so that it counts toward no majority.
+    pub fn stops_log(&self) -> bool {
+        matches!(self.kind.as_str(), "disk-full" | "disk-failed" | "log-diverged")
     }
 }
 

@@ -15,6 +15,7 @@ use types::{Node, NodeId, Task, TaskId, TaskState, Timestamp};
 
 use crate::affinities::has_match;
 use crate::candidates::{draw, seed_of};
+use crate::failovers;
 use crate::failures::{Failures, SpecKey, penalty};
 use crate::filter::{self, Constraints, Counts, Filter, has_plugin};
 use crate::index::occupied;
@@ -238,6 +239,8 @@ struct Explainer<'a> {
     unreached: BTreeSet<NodeId>,
     /// The nodes that it avoids because it belongs to a copy.
     with_data: BTreeSet<NodeId>,
+    /// The room that is kept for the tasks of replicated volumes.
+    kept_room: Vec<failovers::Room>,
     suitable: Vec<(Score, Ranked)>,
 }
 
@@ -294,6 +297,7 @@ impl<'a> Explainer<'a> {
             strategy,
             image,
             branches,
+            kept_room: failovers::needed_room(view),
             suitable: Vec::new(),
         }
     }
@@ -497,6 +501,9 @@ impl<'a> Explainer<'a> {
         for other in other_preemptors.values() {
             let requirements = Requirements::of(other);
             usage.add(&preempt::nominated_load(&requirements, &usage, node));
+        }
+        for room in self.kept_room.iter().filter(|room| room.node == node.id) {
+            usage.add(&preempt::nominated_load(&room.requirements, &usage, node));
         }
 
         if !ending.is_empty() {

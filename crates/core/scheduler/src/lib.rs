@@ -22,6 +22,7 @@ mod candidates;
 mod classes;
 mod copy_nodes;
 pub mod explain;
+pub mod failovers;
 mod failures;
 mod filter;
 pub mod groups;

@@ -28,6 +28,7 @@ use types::{
 use crate::avoided_nodes::AvoidedNodes;
 use crate::candidates::{Nodes, Search, seed_of};
 use crate::classes::{ClassId, Classes, Verdict};
+use crate::failovers::KeptRoom;
 use crate::failures::{Failures, SpecKey};
 use crate::index::{NodeIndex, NodePos, ServiceKey, occupied};
 use crate::pinned_tasks::PinnedTasks;
@@ -55,6 +56,7 @@ pub struct Scheduler {
     pins: PinnedTasks,
     failures: Failures,
     avoided: AvoidedNodes,
+    kept_room: KeptRoom,
     /// Classes in which groups wait because nothing fits.
     waiting: BTreeSet<ClassId>,
     /// The tasks of previews and drills that hold capacity, with their nodes.
@@ -119,6 +121,7 @@ impl Scheduler {
             pins: PinnedTasks::new(view),
             failures: Failures::default(),
             avoided: AvoidedNodes::new(view),
+            kept_room: KeptRoom::new(),
             waiting: BTreeSet::new(),
             copies: BTreeMap::new(),
             nominations: BTreeMap::new(),
@@ -146,6 +149,7 @@ impl Scheduler {
 
         self.pins.observe(change);
         self.avoided.observe(change);
+        self.kept_room.observe(change);
         match change {
             Change::Node(diff) => self.node_changed(diff),
             Change::Service(diff) => self.service_changed(diff),
@@ -187,6 +191,7 @@ impl Scheduler {
 
         self.retry_penalized(now);
         self.reserve_nominations(&mut cycle);
+        let kept_room = self.kept_room.reserve(view, &mut self.index);
         self.wake_for_changed_nodes(&mut cycle);
         self.review_pins(&mut cycle);
 
@@ -202,6 +207,9 @@ impl Scheduler {
         }
         for nomination in self.nominations.values() {
             self.index.unreserve(nomination.pos, &nomination.load);
+        }
+        for (pos, load) in &kept_room {
+            self.index.unreserve(*pos, load);
         }
 
         if cycle.has_more_work {

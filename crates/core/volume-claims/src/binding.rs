@@ -233,7 +233,7 @@ fn is_held(view: &State, task: &Task, used: &VolumeUse<'_>) -> bool {
 }
 
 /// The nodes that a deploy has chosen for the volumes that have no claim yet.
-fn planned_nodes(view: &State, volumes: &[VolumeUse<'_>]) -> impl Iterator<Item = NodeId> {
+pub fn planned_nodes(view: &State, volumes: &[VolumeUse<'_>]) -> impl Iterator<Item = NodeId> {
     volumes
         .iter()
         .filter(|used| used.waits && used.claim(view).is_none())

@@ -51,7 +51,7 @@ pub mod writers;
 mod tests;
 
 pub use assignment::claim_step;
-pub use binding::{Binding, RequiredNodes, VolumeConflict, binding, holders};
+pub use binding::{Binding, RequiredNodes, VolumeConflict, binding, holders, planned_nodes};
 pub use copies::{FIRST_COPY, is_single_copy, separate_copies};
 pub use fence::{
     blocks_successor, must_exist, pinned_volume, required_image_volumes, stopping_writer,

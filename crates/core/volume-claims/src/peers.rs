@@ -7,9 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
+use types::members::is_member;
 use types::naming::STACK_LABEL;
 use types::{Service, ServiceId, ServiceMode, ServiceSpec};
 
+use crate::mounts::has_single_copy;
 use crate::upgrades::{image_of, is_same_repository};
 
 /// Larger configs are not searched for names.
@@ -31,6 +33,15 @@ pub fn of<'a>(view: &'a State, spec: &ServiceSpec) -> Vec<&'a Service> {
     }
     services.retain(|service| !is_itself(service));
     services
+}
+
+/// Whether a service holds one of several copies of some data, or says itself where it belongs.
+pub fn is_spread(view: &State, spec: &ServiceSpec) -> bool {
+    let is_single = has_single_copy(spec) || spec.mode == ServiceMode::Replicated { replicas: 1 };
+    let has_preferences = !spec.options.affinities.is_empty()
+        || spec.task.placement.iter().any(|placement| !placement.preferences.is_empty());
+
+    !is_single || has_preferences || is_member(spec) || !of(view, spec).is_empty()
 }
 
 /// Returns the replicated services of a spec's stack that have its image. The tags may differ,

@@ -19,12 +19,13 @@
 use std::time::Duration;
 
 use cluster_state::State;
+use scheduler::failovers::colocated_with;
 use types::replication::{CopyReport, DiskState, GroupPhase, MemberStage, ReplicationGroup};
 use types::{Availability, NodeId, NodeState};
 
 use crate::commit::next_term;
 use crate::copies::Copies;
-use crate::placement::{Need, choose_node, colocated_with, failover_obstacle, rejects_copy};
+use crate::placement::{Need, choose_node, failover_obstacle, rejects_copy};
 use crate::previous;
 use crate::timer::Timer;
 
@@ -216,12 +217,13 @@ impl<'a> Decision<'a> {
     }
 
     /// Whether a primary that is down is worth replacing. One that the standby still reaches has
-    /// only lost the managers, or its daemon.
+    /// only lost the managers, or its daemon, unless it has said that its engine does not answer.
     fn is_primary_gone(&mut self) -> bool {
         let Some(node) = self.view.nodes().get(self.group.spec.primary) else {
             return true;
         };
-        if !self.last_standby_report().is_some_and(CopyReport::is_connected) {
+        let has_no_engine = node.conditions().engine_impairment().is_some();
+        if has_no_engine || !self.last_standby_report().is_some_and(CopyReport::is_connected) {
             return true;
         }
 

@@ -1,13 +1,13 @@
 //! Which nodes can hold the copies of a replication group, and run the tasks of its volumes.
 
-use std::collections::BTreeSet;
-
 use cluster_state::State;
+use scheduler::failovers::{self, Obstacle, colocated_with, rejects_tasks};
 use types::replication::{GroupPhase, GroupSpec, MemberStage, ReplicationGroup};
-use types::{Availability, Node, NodeId};
+use types::{Node, NodeId};
 use volume_claims::databases::is_database;
 use volume_claims::{FIRST_COPY, Group, ImageData};
 
+use crate::projects::Project;
 use crate::{Refusal, growth};
 
 /// Maximum number of nodes that a refusal names.
@@ -60,11 +60,6 @@ impl Need {
     }
 }
 
-/// Returns the claims and tasks that follow a group.
-pub(crate) fn colocated_with(view: &State, group: &ReplicationGroup) -> Group {
-    Group::around_all(view, group.spec.volumes.keys().map(String::as_str))
-}
-
 /// Why a node cannot allocate `size` more bytes for a copy.
 pub fn lacks_space(view: &State, node: NodeId, size: u64) -> Option<String> {
     let Some(report) = view.replication_report(node) else {
@@ -90,16 +85,6 @@ pub(crate) fn promised_bytes(view: &State, node: NodeId) -> u64 {
             group.spec.size.saturating_sub(allocated)
         })
         .sum()
-}
-
-/// Why a node would not run the tasks of a group, however many resources it had.
-fn rejects_tasks(colocated: &Group, node: &Node) -> Option<String> {
-    if node.effective_availability() != Availability::Active {
-        return Some(format!("its availability is {}", node.effective_availability().name()));
-    }
-
-    let rejection = scheduler::groups::rejection_on(colocated, node)?;
-    Some(format!("it cannot run service {}: {}", rejection.service, rejection.filter.reason(1)))
 }
 
 /// Why a node cannot take a new copy, and later the tasks.
@@ -161,7 +146,7 @@ pub(crate) fn choose_node(
 }
 
 /// Returns the primary and the standby of a new group. The primary is the node that has the
-/// group's data, if there is one.
+/// group's data, if there is one. Otherwise, the nodes of the same project are preferred.
 ///
 /// # Errors
 /// If there are no two nodes that can hold the copies and run the tasks.
@@ -177,8 +162,21 @@ pub(crate) fn choose_pair_for(
     let hint = "let two nodes meet the requirements of replicated volumes; `swarmctl doctor` \
                 checks them";
     let refusal = |cause: String| Refusal::new(cause, hint);
-    let with_standby = |primary| {
+
+    let project = Project::of(view, colocated);
+    let suits = |id: NodeId, need: Need| {
+        view.nodes().get(id).is_some_and(|node| {
+            rejects_copy(view, colocated, node, need).is_none()
+                && need.other_architecture(view, id).is_none()
+                && project.fits_on(node)
+        })
+    };
+    let with_standby = |primary: NodeId| -> Result<[NodeId; 2], Refusal> {
         let need = Need { primary: Some(primary), ..need };
+        if let Some(standby) = project.standbys(primary).into_iter().find(|id| suits(*id, need)) {
+            return Ok([primary, standby]);
+        }
+
         choose_node(view, colocated, need, &[primary])
             .map(|standby| [primary, standby])
             .map_err(|reason| refusal(format!("no second node can hold a copy ({reason})")))
@@ -197,6 +195,11 @@ pub(crate) fn choose_pair_for(
         return Err(refusal(format!(
             "node {name} has the data, but cannot replicate it: {reason}"
         )));
+    }
+
+    let mut preferred = project.primaries().into_iter().filter(|id| suits(*id, need));
+    if let Some(pair) = preferred.find_map(|id| with_standby(id).ok()) {
+        return Ok(pair);
     }
 
     let best = choose_node(view, colocated, need, &[])
@@ -219,34 +222,6 @@ pub(crate) fn node_with_data(view: &State, colocated: &Group) -> Result<Option<N
             Err(Refusal::new(conflict.describe(view), "pin or move the volumes to one node first"))
         }
     }
-}
-
-/// Returns a volume that the tasks need, and that only the primary has.
-fn find_unreplicated_volume(
-    view: &State,
-    group: &ReplicationGroup,
-    colocated: &Group,
-) -> Option<String> {
-    let volumes = &group.spec.volumes;
-    let needed: BTreeSet<_> = colocated
-        .claims
-        .iter()
-        .map(|(name, slot)| (name, *slot))
-        .chain(volumes.keys().map(|name| (name, FIRST_COPY)))
-        .collect();
-
-    for (name, slot) in needed {
-        let stage = volumes.get(name).map(|member| member.stage);
-        if matches!(stage, Some(MemberStage::Active | MemberStage::Leaving)) {
-            continue;
-        }
-
-        // After the loss of the primary, an operator may have restored it on the standby.
-        if view.claim(name, slot).is_some_and(|claim| Some(claim.node) != group.spec.standby) {
-            return Some(name.clone());
-        }
-    }
-    None
 }
 
 /// Names the data that the standby lacks. An image's volume has no mount that could ask for
@@ -289,24 +264,33 @@ fn explain_unreplicated(view: &State, group: &ReplicationGroup, volume: &str) ->
     )
 }
 
-/// Why the standby must not become the primary, even if its copy is current. A lack of resources
-/// does not prevent that, because some of the tasks may fit.
+/// Puts [`failovers::obstacle`] into words.
 pub fn failover_obstacle(view: &State, group: &ReplicationGroup) -> Option<Refusal> {
-    let id = group.spec.standby.filter(|id| !view.is_node_lost(*id));
-    let Some(standby) = id.and_then(|id| view.nodes().get(id)) else {
-        return Some(Refusal::new("the standby is down", "bring that node back"));
-    };
+    Some(match failovers::obstacle(view, group)? {
+        Obstacle::StandbyDown => Refusal::new("the standby is down", "bring that node back"),
+        Obstacle::UnreplicatedVolume(volume) => explain_unreplicated(view, group, &volume),
+        Obstacle::Unfit { node, reason } => {
+            let name = view.node_name(node);
+            Refusal::new(
+                format!("the standby on node {name} cannot take over, because {reason}"),
+                "let that node run the tasks, or move the volume to another node",
+            )
+        }
+    })
+}
 
-    let colocated = colocated_with(view, group);
-    if let Some(volume) = find_unreplicated_volume(view, group, &colocated) {
-        return Some(explain_unreplicated(view, group, &volume));
+/// Says that the standby's disk is almost full. A failover is still tried, but the node may be
+/// unable to store its new role, or to create a container.
+pub fn full_standby_disk(view: &State, group: &ReplicationGroup) -> Option<Refusal> {
+    let standby = view.nodes().get(group.spec.standby?)?;
+    if !view.has_full_disk(standby) {
+        return None;
     }
 
-    let reason = rejects_tasks(&colocated, standby)?;
     let name = view.node_name(standby.id);
     Some(Refusal::new(
-        format!("the standby on node {name} cannot take over, because {reason}"),
-        "let that node run the tasks, or move the volume to another node",
+        format!("the disk of its standby {name} is almost full"),
+        format!("free space on node {name}, or enlarge its disk"),
     ))
 }
 

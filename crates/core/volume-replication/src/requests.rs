@@ -1,10 +1,11 @@
 //! Checks an operator's request to promote, verify or remove a volume, and turns it into a step.
 
 use cluster_state::{Action, State, Step};
+use scheduler::failovers::colocated_with;
 use types::replication::{CopyReport, DiskState, GroupPhase, MemberStage, ReplicationGroup};
 use types::{Entropy, NodeId, Timestamp};
 
-use crate::placement::{Need, colocated_with, failover_obstacle, rejects_copy};
+use crate::placement::{Need, failover_obstacle, rejects_copy};
 use crate::{Refusal, commit, members};
 
 type Result<T> = std::result::Result<T, Refusal>;

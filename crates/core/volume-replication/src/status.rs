@@ -2,12 +2,13 @@
 //! remedy.
 
 use cluster_state::State;
+use scheduler::failovers::colocated_with;
 use types::NodeId;
 use types::replication::{
     CopyReport, DiskState, GroupPhase, LinkState, ReplicationGroup, ReplicationState,
 };
 
-use crate::placement::{Need, choose_node, colocated_with, failover_obstacle, standby_has_room};
+use crate::placement::{Need, choose_node, failover_obstacle, full_standby_disk, standby_has_room};
 use crate::requests::is_usable;
 use crate::{Refusal, growth, phases, removed};
 
@@ -229,7 +230,7 @@ fn explain_failed_disk(view: &State, group: &ReplicationGroup) -> Option<Refusal
 
 /// Why a paired volume would not fail over.
 fn explain_no_failover(view: &State, group: &ReplicationGroup) -> Option<Refusal> {
-    let obstacle = match failover_obstacle(view, group) {
+    let obstacle = match failover_obstacle(view, group).or_else(|| full_standby_disk(view, group)) {
         Some(obstacle) => obstacle,
         None if standby_has_room(view, group) => return None,
         None => Refusal::new(

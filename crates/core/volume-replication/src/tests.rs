@@ -7,6 +7,7 @@ mod failures;
 mod growth;
 mod image_volumes;
 mod older_disks;
+mod projects;
 mod recovery;
 mod requests;
 mod states;
@@ -21,7 +22,7 @@ use types::replication::{
     CopyReport, Device, DiskState, GroupPhase, LinkState, MemberStage, NodeReport,
     REPLICATED_LABEL, ReplicationGroup, ReplicationState, Usage,
 };
-use types::{NodeState, ServiceSpec, TaskId, TaskState};
+use types::{EngineLabel, NodeState, ServiceSpec, TaskId, TaskState};
 
 use crate::{ReplicationKeeper, orders, report, status};
 
@@ -165,6 +166,13 @@ fn lose_peer(copy: &mut CopyReport) {
 fn set_node(world: &mut World, node: u128, state: NodeState) {
     world.edit_node(node, |node| node.status.state = state);
     settle(world);
+}
+
+fn set_condition(world: &mut World, node: u128, label: EngineLabel) {
+    world.edit_node(node, |node| {
+        let description = Arc::make_mut(node.description.get_or_insert_default());
+        label.set(&mut description.engine.labels, "it has a fault");
+    });
 }
 
 fn group(world: &World) -> Arc<ReplicationGroup> {

@@ -70,6 +70,7 @@ async fn follow_once(engine: &Engine, tasks: &TaskTable) -> u64 {
     // Whatever broke the stream may also have stopped containers.
     tasks.mark_all_unwatched();
     tasks.notify_all();
+    tasks.events_ended.notify_one();
     count
 }
 

@@ -395,9 +395,12 @@ impl EngineAccess for DockerExecutor {
 
     fn description_changed(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            let tasks = self.lifecycle.tasks();
             tokio::select! {
                 () = self.networks.description_changed() => {}
                 () = self.stalls.changed() => {}
+                // The outage of a stopped engine counts from the first description that fails.
+                () = tasks.events_ended.notified() => {}
             }
         })
     }

@@ -19,6 +19,8 @@ pub(crate) struct TaskTable {
     pub(crate) revived: Notify,
     /// Notified when a task of a preview or a drill has started.
     pub(crate) copy_started: Notify,
+    /// Notified when the engine has ended its stream of events, as it does when it stops.
+    pub(crate) events_ended: Notify,
 }
 
 /// What this process has observed about a container.

@@ -5,10 +5,11 @@
 //! budget, and the nodes that hold data are examined first.
 //!
 //! `start` marks the node as down, `replication` predicts its failovers, and `dry_run` does the
-//! rest. `services` compares the result with the state before. `summary` ranks and describes it,
-//! and `verdict` combines the results for all nodes.
+//! rest. `services` compares the result with the state before, and `scope` limits it to a project.
+//! `summary` ranks and describes it, and `verdict` combines the results for all nodes.
 
 mod replication;
+mod scope;
 mod services;
 mod start;
 mod summary;
@@ -18,15 +19,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
-use control_base::stacks::stack_label;
 use dry_run::Budget;
 use types::image::{Blob, ImageKind, StoredImage};
-use types::{Node, NodeId, Service, ServiceId, Timestamp};
+use types::{Node, NodeId, ServiceId, Timestamp};
 use volume_operations::Copies;
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::node_impact::Quorum;
 use wire::swarm::v1::route_failure::Cause;
 
+use self::scope::{RouteNeeds, Scope};
 use self::services::Comparison;
 use self::verdict::Verdict;
 use super::held_volume;
@@ -48,6 +49,8 @@ const ENTRIES_MAX: usize = 200;
 pub struct Managers {
     /// The raft members.
     pub members: Vec<Member>,
+    /// The managers that cannot store their log, as on a full disk. They count as missing.
+    pub not_storing: BTreeSet<NodeId>,
     /// The image blobs of each manager that has answered.
     pub blobs: BTreeMap<NodeId, BTreeSet<Blob>>,
 }
@@ -81,13 +84,16 @@ pub(super) fn predict_within(
     let awake = start::wake(state, &sleeping, now);
     // Work that is under way is finished first, so that it is not taken for an effect of the loss.
     let before = dry_run::settle(awake, now, &mut budget).ok_or_else(too_large)?;
+    let routes = scope::routes(&before);
+    let scope = Scope::of(&before, &request.stack, &routes);
     let forecast = Forecast {
         copies: Copies::of(&before),
         has_unprotected_hosts: !address::unprotected_hosts(&before).is_empty(),
         before: &before,
         sleeping,
-        images: examined_images(state, request),
-        stack: &request.stack,
+        images: examined_images(state, request, &scope),
+        routes,
+        scope,
         managers,
         now,
     };
@@ -117,13 +123,19 @@ pub(super) fn predict_within(
 
 /// Whether a prediction depends on the image blobs that each manager has.
 pub fn needs_blobs(state: &State, request: &pb::WhatIfRequest) -> bool {
-    !examined_images(state, request).is_empty()
+    let scope = Scope::of(state, &request.stack, &scope::routes(state));
+    !examined_images(state, request, &scope).is_empty()
 }
 
 /// Returns the pushed images of interest. Only a full prediction for the cluster covers those that
 /// no service runs.
-fn examined_images<'a>(state: &'a State, request: &pb::WhatIfRequest) -> Vec<&'a StoredImage> {
-    let services = state.services().iter().filter(|service| belongs_to(service, &request.stack));
+fn examined_images<'a>(
+    state: &'a State,
+    request: &pb::WhatIfRequest,
+    scope: &Scope,
+) -> Vec<&'a StoredImage> {
+    let services =
+        state.services().iter().filter(|service| scope.contains(&service.spec.annotations.name));
     let containers = services.filter_map(|service| service.spec.task.container());
     let in_use: BTreeSet<_> = containers.map(|container| container.image.as_str()).collect();
     let covers_all = request.stack.is_empty() && !request.worst_only;
@@ -133,11 +145,6 @@ fn examined_images<'a>(state: &'a State, request: &pb::WhatIfRequest) -> Vec<&'a
         .filter(|image| image.kind != ImageKind::Copy)
         .filter(|image| covers_all || in_use.contains(image.reference().as_str()))
         .collect()
-}
-
-/// An empty name stands for all stacks.
-fn belongs_to(service: &Service, stack: &str) -> bool {
-    stack.is_empty() || stack_label(&service.spec) == stack
 }
 
 /// The nodes to examine, those whose loss is likely to matter most first.
@@ -183,8 +190,9 @@ struct Forecast<'a> {
     images: Vec<&'a StoredImage>,
     has_unprotected_hosts: bool,
     managers: &'a Managers,
-    /// The only stack of interest; empty for all services.
-    stack: &'a str,
+    routes: Vec<RouteNeeds>,
+    /// The services of interest.
+    scope: Scope,
     now: Timestamp,
 }
 
@@ -197,7 +205,7 @@ impl Forecast<'_> {
         verdict: Option<&mut Verdict<'_>>,
         budget: &mut Budget,
     ) -> Option<pb::NodeImpact> {
-        let quorum = quorum_without(&self.managers.members, node.id);
+        let quorum = quorum_without(self.managers, node.id);
         let impact = self.loss_of(node, quorum, budget)?;
         let Some(verdict) = verdict else {
             return Some(impact);
@@ -224,9 +232,7 @@ impl Forecast<'_> {
         // Let the cluster react to the loss. Without a leader, it does not.
         let down = start::with_node_down(before, node.id, self.now, budget)?;
         let effects = replication::effects(before, node.id, has_leader);
-        let failed_over = replication::fail_over(down, &effects, self.now);
-        let after =
-            if has_leader { dry_run::settle(failed_over, self.now, budget)? } else { failed_over };
+        let after = if has_leader { self.react(down, &effects, budget)? } else { down };
 
         let mut sets = super::sets::impacts(before, &after, &self.copies, node.id);
         let comparison = Comparison {
@@ -239,7 +245,7 @@ impl Forecast<'_> {
         };
         let entries = entry_nodes(before);
         let mut services = comparison.impacts();
-        let mut routes = failed_routes(before, &services, entries == [node.id]);
+        let mut routes = failed_routes(&self.routes, &services, entries == [node.id]);
         let mut volumes = self.copies.on(node.id);
         volumes.retain(|copy| {
             !copy.is_in_memory && !effects.iter().any(|effect| effect.keeps(&copy.volume))
@@ -248,12 +254,13 @@ impl Forecast<'_> {
         let mut replicated: Vec<_> =
             effects.iter().flat_map(|effect| effect.impacts(before)).collect();
 
-        if !self.stack.is_empty() {
-            sets.retain(|set| set.services.iter().any(|name| self.is_in_stack(name)));
-            services.retain(|service| self.is_in_stack(&service.name));
-            routes.retain(|route| self.is_in_stack(&route.service));
-            volumes.retain(|copy| copy.services.iter().any(|name| self.is_in_stack(name)));
-            replicated.retain(|impact| self.is_mounted_by_stack(&impact.volume));
+        let scope = &self.scope;
+        if *scope != Scope::Cluster {
+            sets.retain(|set| set.services.iter().any(|name| scope.contains(name)));
+            services.retain(|service| scope.contains(&service.name));
+            routes.retain(|route| scope.contains(&route.service));
+            volumes.retain(|copy| copy.services.iter().any(|name| scope.contains(name)));
+            replicated.retain(|impact| self.is_mounted_in_scope(&impact.volume));
         }
 
         // The lists may be cut short, so the worst entries come first.
@@ -283,6 +290,24 @@ impl Forecast<'_> {
         Some(impact)
     }
 
+    /// Runs the stages in the order of a real loss: the tasks that wait for no failover are
+    /// replaced first.
+    fn react(
+        &self,
+        down: State,
+        effects: &[replication::Effect<'_>],
+        budget: &mut Budget,
+    ) -> Option<State> {
+        let replaced = dry_run::settle(down, self.now, budget)?;
+        let version = replaced.version();
+
+        let failed_over = replication::fail_over(replaced, effects, self.now);
+        if failed_over.version() == version {
+            return Some(failed_over);
+        }
+        dry_run::settle(failed_over, self.now, budget)
+    }
+
     /// Returns what would help most. A replicated volume that cannot fail over comes first.
     fn remedy(
         &self,
@@ -292,11 +317,11 @@ impl Forecast<'_> {
     ) -> String {
         match effects.iter().find_map(|effect| effect.remedy(&impact.replicated_volumes)) {
             Some(remedy) => remedy.to_owned(),
-            None => summary::remedy(self.before, &self.managers.members, lost, impact),
+            None => summary::remedy(self.before, self.managers, lost, impact),
         }
     }
 
-    fn is_mounted_by_stack(&self, volume: &str) -> bool {
+    fn is_mounted_in_scope(&self, volume: &str) -> bool {
         // A replicated volume has a single claim, with slot 1.
         let Some(claim) = self.before.claim(volume, 1) else {
             return false;
@@ -306,27 +331,22 @@ impl Forecast<'_> {
             .iter()
             .filter(|copy| copy.volume == volume)
             .flat_map(|copy| &copy.services)
-            .any(|name| self.is_in_stack(name))
-    }
-
-    fn concerns(&self, service: &Service) -> bool {
-        belongs_to(service, self.stack)
-    }
-
-    fn is_in_stack(&self, service: &str) -> bool {
-        let mut found = self.before.services().by_name(service);
-        found.any(|service| stack_label(&service.spec) == self.stack)
+            .any(|name| self.scope.contains(name))
     }
 }
 
-fn quorum_without(members: &[Member], lost: NodeId) -> Quorum {
-    let voters = || members.iter().filter(|member| member.voter);
+fn quorum_without(managers: &Managers, lost: NodeId) -> Quorum {
+    let voters = || managers.members.iter().filter(|member| member.voter);
     if !voters().any(|member| member.node_id == lost) {
         return Quorum::Unaffected;
     }
 
-    let remaining = voters().filter(|member| member.reachable && member.node_id != lost).count();
-    if remaining > voters().count() / 2 { Quorum::Kept } else { Quorum::Lost }
+    let remaining = voters().filter(|member| {
+        member.reachable
+            && member.node_id != lost
+            && !managers.not_storing.contains(&member.node_id)
+    });
+    if remaining.count() > voters().count() / 2 { Quorum::Kept } else { Quorum::Lost }
 }
 
 /// The nodes that are up and accept the requests of clients.
@@ -340,40 +360,40 @@ fn entry_nodes(state: &State) -> Vec<NodeId> {
 }
 
 fn failed_routes(
-    state: &State,
+    routes: &[RouteNeeds],
     services: &[pb::ServiceImpact],
     is_only_entry: bool,
 ) -> Vec<pb::RouteFailure> {
-    if state.enabled_ingress().is_none() {
-        return Vec::new();
-    }
-
     let impacts: BTreeMap<_, _> =
         services.iter().map(|impact| (impact.name.as_str(), impact)).collect();
-    let mut failures = Vec::new();
-    for (service, route) in ingress_rules::all_routes(state) {
-        let name = &service.spec.annotations.name;
-        let failure = |cause: Cause, dependency: &str| pb::RouteFailure {
-            route: route.address(),
-            service: name.clone(),
-            cause: cause.into(),
-            failed_dependency: dependency.to_owned(),
-        };
-        if is_only_entry {
-            failures.push(failure(Cause::NoEntryNode, ""));
-            continue;
-        }
 
+    // Returns the service without a task that keeps this one from working, which may be itself.
+    let find_outage = |service: &String| {
+        let impact = impacts.get(service.as_str())?;
+        let cause =
+            if services::is_down(impact) { &impact.name } else { &impact.failed_dependency };
+        (!cause.is_empty()).then(|| cause.clone())
+    };
+
+    let mut failures = Vec::new();
+    for RouteNeeds { address, service, has_tasks, logins } in routes {
         // The proxy answers a redirect by itself.
-        if route.has_tasks()
-            && let Some(impact) = impacts.get(name.as_str())
-        {
-            if services::is_down(impact) {
-                failures.push(failure(Cause::NoTask, ""));
-            } else if !impact.failed_dependency.is_empty() {
-                failures.push(failure(Cause::Dependency, &impact.failed_dependency));
+        let mut needed = has_tasks.then_some(service).into_iter().chain(logins);
+        let (cause, failed_dependency) = if is_only_entry {
+            (Cause::NoEntryNode, String::new())
+        } else {
+            match needed.find_map(&find_outage) {
+                Some(failed) if failed == *service => (Cause::NoTask, String::new()),
+                Some(failed) => (Cause::Dependency, failed),
+                None => continue,
             }
-        }
+        };
+        failures.push(pb::RouteFailure {
+            route: address.clone(),
+            service: service.clone(),
+            cause: cause.into(),
+            failed_dependency,
+        });
     }
 
     failures.sort_by(|a, b| (&a.route, &a.service).cmp(&(&b.route, &b.service)));

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use scheduler::groups::{Planner, has_room};
-use types::members::is_member;
-use types::{NodeId, ServiceId, ServiceMode, ServiceSpec};
-use volume_claims::{Group, Groups, has_single_copy, peers};
+use types::{NodeId, ServiceId};
+use volume_claims::peers::is_spread;
+use volume_claims::{Group, Groups};
 
 /// Returns a node for each service with new volumes in the applications of the `deployed` services.
 pub(super) fn choose_nodes(
@@ -85,15 +85,6 @@ fn data_of(state: &State, groups: &Groups, application: &[ServiceId]) -> Vec<Gro
     parts
 }
 
-/// Whether a service holds one of several copies of some data, or says itself where it belongs.
-fn is_spread(state: &State, spec: &ServiceSpec) -> bool {
-    let is_single = has_single_copy(spec) || spec.mode == ServiceMode::Replicated { replicas: 1 };
-    let has_preferences = !spec.options.affinities.is_empty()
-        || spec.task.placement.iter().any(|placement| !placement.preferences.is_empty());
-
-    !is_single || has_preferences || is_member(spec) || !peers::of(state, spec).is_empty()
-}
-
 /// Returns a node that can take all groups now. If some have data, it is the node of that data.
 fn common_node(state: &State, parts: &[Group], planner: &mut Planner<'_>) -> Option<NodeId> {
     let whole = Group {
@@ -119,7 +110,7 @@ mod tests {
     use types::naming::STACK_LABEL;
     use types::{
         Annotations, Cluster, ClusterId, ClusterSpec, ContainerSpec, Node, NodeSpec, NodeState,
-        Runtime, Service, Timestamp,
+        Runtime, Service, ServiceMode, ServiceSpec, Timestamp,
     };
 
     use super::*;

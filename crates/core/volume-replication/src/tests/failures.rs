@@ -70,6 +70,30 @@ fn a_primary_that_the_standby_still_reaches_gets_a_minute() {
 }
 
 #[test]
+fn a_primary_whose_engine_has_stopped_is_replaced_as_soon_as_it_is_down() {
+    let (mut world, _) = paired();
+    set_condition(&mut world, 1, EngineLabel::ImpairedEngine);
+    wait(&mut world, 10 * MINUTE);
+    assert_eq!(phase(&world), GroupPhase::Paired);
+
+    set_node(&mut world, 1, NodeState::Down);
+    assert_eq!(phase(&world), GroupPhase::Fencing);
+}
+
+#[test]
+fn a_full_disk_of_the_standby_is_a_problem_but_the_failover_is_tried() {
+    let (mut world, _) = paired();
+    set_condition(&mut world, 2, EngineLabel::FullEngineDisks);
+    assert!(!status(&world.state, &group(&world)).can_fail_over);
+    assert_has(&problem(&world), "the disk of its standby n2 is almost full; free space");
+
+    report_copy(&mut world, 2, lose_peer);
+    set_node(&mut world, 1, NodeState::Down);
+    follow_orders(&mut world);
+    assert_eq!(roles(&world), ["n2", "n1"]);
+}
+
+#[test]
 fn a_standby_that_is_behind_never_takes_over() {
     let (mut outdated, _) = paired();
     report_copy(&mut outdated, 2, |copy| device(copy).disk = DiskState::Outdated);

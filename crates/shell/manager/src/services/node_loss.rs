@@ -47,7 +47,15 @@ impl NodeLossApi {
             _ => BTreeMap::new(),
         };
         let members = self.control.quorum.members();
-        Managers { members, blobs }
+
+        let reports = self.control.quorum.reports();
+        let stuck = members.iter().filter(|member| {
+            let report = reports.get(&member.raft_id);
+            report.is_some_and(|report| report.problems.iter().any(pb::ManagerProblem::stops_log))
+        });
+        let not_storing = stuck.map(|member| member.node_id).collect();
+
+        Managers { members, not_storing, blobs }
     }
 }
 

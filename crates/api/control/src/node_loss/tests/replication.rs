@@ -191,3 +191,50 @@ fn a_recovery_restores_only_the_local_volumes_and_does_so_on_the_standby() {
     assert_eq!(Vec::from_iter(names.map(|held| &held.name)), ["logs"]);
     assert_eq!(group.destination, "n2");
 }
+
+/// The database and a web server reserve 2 GiB each on `n1`. Its standby has room for one of them,
+/// and so has `n3`, which ranks lower because it has more tasks.
+fn competing(n3_has_room: bool) -> World {
+    let mut world = world_with(GroupPhase::Paired, reserving(service("db", &["data"]), 2));
+    world.deploy_on(1, reserving(service("web", &[]), 2));
+    world.deploy_on(2, reserving(service("large", &[]), 2));
+    world.deploy_on(3, reserving(service("small", &[]), if n3_has_room { 1 } else { 3 }));
+    world.deploy_on(3, service("tiny", &[]));
+    world
+}
+
+#[test]
+fn a_task_without_data_does_not_take_the_room_of_the_standby() {
+    let mut world = competing(true);
+    let loss = world.loss_of(1, &managers(&[true; 3]));
+    assert_eq!(outcomes(&loss), [("db", Outcome::Moves, 1), ("web", Outcome::Moves, 1)]);
+
+    let mut drained = competing(true);
+    drained.change(1, |node| node.spec.availability = types::Availability::Drain);
+    world.set(1, NodeState::Down);
+    assert_eq!([world.places("web"), drained.places("web")], [["n3"], ["n3"]]);
+}
+
+#[test]
+fn the_room_is_kept_also_from_a_task_that_fits_nowhere_else() {
+    let mut world = competing(false);
+    let loss = world.loss_of(1, &managers(&[true; 3]));
+    assert_eq!(outcomes(&loss), [("db", Outcome::Moves, 1), ("web", Outcome::NoRoom, 0)]);
+
+    world.set(1, NodeState::Down);
+    let waiting = world.tasks("web").into_iter().find(|task| task.is_runnable()).unwrap();
+    assert!(waiting.status.err.contains("insufficient resources on 2 nodes"), "{waiting:?}");
+}
+
+#[test]
+fn no_room_is_kept_on_a_standby_that_cannot_take_over() {
+    let cases = [(GroupPhase::Alone, &["data"][..]), (GroupPhase::Paired, &["data", "logs"])];
+    for (phase, volumes) in cases {
+        let mut world = world_with(phase, reserving(service("db", volumes), 3));
+        world.deploy_on(3, reserving(service("large", &[]), 3));
+        world.set(1, NodeState::Down);
+
+        world.deploy(reserving(service("web", &[]), 2));
+        assert_eq!(world.places("web"), ["n2"], "{phase:?}");
+    }
+}

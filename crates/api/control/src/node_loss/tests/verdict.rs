@@ -141,3 +141,68 @@ fn data_on_a_node_that_is_down_does_not_count_as_safe() {
     world.set(3, NodeState::Down);
     assert_eq!(problems(&world, &[true; 5]), ["volume data is only on n3, which is down"]);
 }
+
+#[test]
+fn a_manager_that_cannot_store_its_log_counts_as_missing() {
+    let mut managers = managers(THREE);
+    managers.not_storing.insert(id(2));
+
+    let answer = predict(&World::new().state, &managers, &<_>::default(), NOW).unwrap();
+
+    let found = answer.verdict.unwrap().obstacles;
+    assert_eq!(found.len(), 1, "{found:?}");
+    assert_eq!(found[0].problem, "if n1 or n3 fails, the cluster loses its quorum");
+    assert!(found[0].remedy.starts_with("manager n2 cannot store its log"), "{found:?}");
+}
+
+#[test]
+fn a_full_disk_is_an_obstacle_on_the_standby_only() {
+    for (node, count) in [(1, 0), (2, 1), (3, 0)] {
+        let mut world = replicated(GroupPhase::Paired, &["data"]);
+        world.change(node, |node| {
+            let description = Arc::make_mut(node.description.as_mut().unwrap());
+            types::EngineLabel::FullEngineDisks.set(&mut description.engine.labels, "/ is short");
+        });
+
+        let found = problems(&world, THREE);
+        assert_eq!(found.len(), count, "{found:?}");
+        assert!(found.iter().all(|one| one.ends_with("its standby n2 is almost full")));
+    }
+}
+
+#[test]
+fn a_project_has_the_obstacles_of_its_login_service_and_of_what_that_depends_on() {
+    let in_stack = |stack: &str, mut spec: ServiceSpec| {
+        spec.annotations.labels.insert(types::naming::STACK_LABEL.to_owned(), stack.to_owned());
+        spec
+    };
+    let mut shop = service("shop_web", &[]);
+    shop.options.routes.insert("main".to_owned(), "open.test:80".parse().unwrap());
+    let guarded = "login.test:80,forward-auth=http://sso_auth:9091/".parse().unwrap();
+    shop.options.routes.insert("guarded".to_owned(), guarded);
+    let mut auth = routed(service("sso_auth", &["keys"]), Some("sso_db"));
+    auth.options.routes.clear();
+
+    let mut world = World::new();
+    world.enable_ingress(&[]);
+    world.deploy_on(1, in_stack("sso", service("sso_db", &["users"])));
+    world.deploy_on(2, in_stack("sso", auth));
+    world.deploy_on(3, in_stack("sso", service("sso_mailer", &["queue"])));
+    world.deploy_on(3, in_stack("blog", service("blog_web", &[])));
+    world
+        .edit(|draft, rng| crate::service::create(draft, in_stack("shop", shop), NOW, rng))
+        .unwrap();
+
+    let found = obstacles(&world, "shop", THREE);
+    let has = |text: &str| found.iter().any(|obstacle| obstacle.problem.contains(text));
+    assert!(has("if n1 fails, volume users") && has("if n2 fails, volume keys"), "{found:#?}");
+    assert!(!has("queue"), "{found:#?}");
+    assert_eq!(obstacles(&world, "blog", THREE), []);
+
+    for (node, failed) in [(1, "sso_db"), (2, "sso_auth")] {
+        let routes = world.loss_of(node, &managers(THREE)).routes;
+        let routes: Vec<_> =
+            routes.iter().map(|one| (&*one.route, &*one.failed_dependency)).collect();
+        assert_eq!(routes, [("login.test", failed)]);
+    }
+}

@@ -130,17 +130,21 @@ impl Effect<'_> {
         self.group.spec.volumes.contains_key(volume)
     }
 
-    /// Why the tasks would not continue. That includes an error of the standby that takes over,
-    /// such as an image that it cannot get.
+    /// Why the tasks would not continue. That includes a fault of the standby that takes over,
+    /// such as an image that it cannot get, or a full disk.
     pub(super) fn obstacle(&self, state: &State) -> Option<Refusal> {
         let successor = match &self.outcome {
             Ok(node) => *node,
             Err(refusal) => return Some(refusal.clone()),
         };
 
-        let error = &state.replicated_copy(self.group.id, successor)?.error;
-        if !self.is_primary || error.is_empty() {
+        if !self.is_primary {
             return None;
+        }
+
+        let error = &state.replicated_copy(self.group.id, successor)?.error;
+        if error.is_empty() {
+            return volume_replication::full_standby_disk(state, self.group);
         }
         let cause = format!("its standby {} reports: {error}", state.node_name(successor));
         Some(Refusal::new(cause, "correct that, and the node tries again"))

@@ -7,9 +7,10 @@ use wire::swarm::v1::node_impact::Quorum;
 use wire::swarm::v1::route_failure::Cause;
 use wire::swarm::v1::service_impact::Outcome;
 
+use super::Managers;
 use super::services::{is_down, set_of, waits_as_sole_writer};
+use crate::hint;
 use crate::node_loss::{clause, sets};
-use crate::{Member, hint};
 
 /// The smallest number of managers that keeps a quorum without one of them.
 const MANAGERS_MIN: usize = 3;
@@ -165,7 +166,7 @@ pub(super) fn sentence(impact: &pb::NodeImpact) -> String {
 /// What would help most, or nothing if the loss is harmless.
 pub(super) fn remedy(
     state: &State,
-    members: &[Member],
+    managers: &Managers,
     node: NodeId,
     impact: &pb::NodeImpact,
 ) -> String {
@@ -178,7 +179,7 @@ pub(super) fn remedy(
         };
     }
     if impact.quorum() == Quorum::Lost {
-        return quorum_remedy(state, members);
+        return quorum_remedy(state, managers);
     }
 
     let remedy = if is_only_entry {
@@ -228,8 +229,13 @@ pub(super) fn backup_remedy(state: &State, volume: &str) -> String {
     }
 }
 
-pub(super) fn quorum_remedy(state: &State, members: &[Member]) -> String {
-    let remedy = if members.iter().any(|m| m.voter && !m.reachable) {
+pub(super) fn quorum_remedy(state: &State, managers: &Managers) -> String {
+    if let Some(node) = managers.not_storing.first() {
+        let name = state.node_name(*node);
+        return format!("manager {name} cannot store its log; `swarmctl cluster status` says why");
+    }
+
+    let remedy = if managers.members.iter().any(|m| m.voter && !m.reachable) {
         "bring back or replace the managers that are unreachable"
     } else if state.nodes().len() >= MANAGERS_MIN {
         "run three managers, which `swarmctl node promote NODE` adds"

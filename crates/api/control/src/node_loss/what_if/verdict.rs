@@ -64,7 +64,8 @@ pub(super) struct Verdict<'a> {
 impl<'a> Verdict<'a> {
     pub(super) fn new(forecast: &'a Forecast<'a>) -> Self {
         let all = forecast.before.services().iter().map(|service| &**service);
-        let services = all.filter(|service| forecast.concerns(service)).collect();
+        let services =
+            all.filter(|service| forecast.scope.contains(&service.spec.annotations.name)).collect();
         Self { forecast, services, obstacles: BTreeMap::new(), present: Vec::new() }
     }
 
@@ -102,7 +103,7 @@ impl<'a> Verdict<'a> {
 
     pub(super) fn add_quorum_loss(&mut self, node: &str) {
         let Forecast { before, managers, .. } = self.forecast;
-        let remedy = summary::quorum_remedy(before, &managers.members);
+        let remedy = summary::quorum_remedy(before, managers);
         self.add(Topic::Quorum, node, "the cluster loses its quorum".to_owned(), remedy);
     }
 
