@@ -5,6 +5,7 @@ mod copies;
 mod defaults;
 mod earlier_releases;
 mod full_disk;
+mod outbound;
 mod parked;
 mod previews;
 mod setbacks;

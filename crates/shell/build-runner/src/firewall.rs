@@ -7,24 +7,15 @@
 use std::io;
 use std::net::IpAddr;
 
+use dataplane::outbound::CLOSED_SUBNETS;
 use if_addrs::IfAddr;
 use types::Subnet;
 
 /// Where `slirp4netns` answers DNS queries with the node's resolver.
 const RESOLVER: &str = "10.0.2.3";
 
-/// No setting opens these: the node itself as `slirp4netns` shows it, link-local and multicast
-/// addresses, and the metadata services of Azure, Alibaba and Oracle, which are not link-local.
-const CLOSED: [&str; 8] = [
-    "0.0.0.0/8",
-    "10.0.2.0/24",
-    "127.0.0.0/8",
-    "169.254.0.0/16",
-    "224.0.0.0/3",
-    "168.63.129.16",
-    "100.100.100.200",
-    "192.0.0.192",
-];
+/// The node itself, as `slirp4netns` shows it. No setting opens these, or [`CLOSED_SUBNETS`].
+const OF_NODE: [&str; 3] = ["0.0.0.0/8", "10.0.2.0/24", "127.0.0.0/8"];
 
 const PRIVATE: [&str; 4] = ["10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16"];
 
@@ -61,7 +52,9 @@ pub(crate) fn rules(closed: &[Subnet], allowed: &[Subnet]) -> String {
         format!("ip daddr {RESOLVER} udp dport 53 accept"),
         format!("ip daddr {RESOLVER} tcp dport 53 accept"),
     ];
-    lines.extend(CLOSED.map(str::to_owned).into_iter().chain(ipv4(closed)).map(rule("reject")));
+    let fixed = OF_NODE.iter().chain(&CLOSED_SUBNETS).flat_map(|text| text.parse::<Subnet>());
+    let closed: Vec<_> = fixed.chain(closed.iter().copied()).collect();
+    lines.extend(ipv4(&closed).into_iter().map(rule("reject")));
     lines.extend(ipv4(allowed).into_iter().map(rule("accept")));
     lines.extend(PRIVATE.map(str::to_owned).map(rule("reject")));
     lines.push("meta nfproto ipv4 accept".to_owned());
@@ -81,6 +74,6 @@ mod tests {
         let places =
             ["10.7.0.1/32 reject", "10.7.0.0/16 accept", "10.0.0.0/8 reject", "ipv4 accept"]
                 .map(|rule| text.find(rule).unwrap());
-        assert!(places.is_sorted() && !text.contains("fd00"), "{text}");
+        assert!(places.is_sorted() && !text.contains("::"), "{text}");
     }
 }

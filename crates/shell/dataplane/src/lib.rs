@@ -20,6 +20,7 @@
 //! | `uplink`, `family` | external IPv6 connectivity |
 //! | `floating` | the floating addresses of the ingress |
 //! | `sealed` | the link on which previews with data can only answer |
+//! | `outbound` | keeps previews from the nodes and from link-local addresses |
 //! | `wireguard` | traffic encryption |
 //! | `replication_link` | carries the replication of volumes through WireGuard |
 //! | `drain`, `conntrack` | connection draining, and removal of stale flows |
@@ -49,6 +50,7 @@ mod mesh;
 mod mtu;
 mod namespace;
 mod nominal_gateway;
+pub mod outbound;
 mod plane;
 mod plugin;
 mod ports;

@@ -1,6 +1,6 @@
 //! Runs network tools, and enters network namespaces.
 
-use std::fs::File;
+use std::fs::{File, read_link};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -202,6 +202,27 @@ impl Namespace {
             work()
         })
         .await
+    }
+
+    /// Runs a closure in the namespace of a container's process. Returns `None` if that process has
+    /// ended, or has no namespace of its own.
+    pub(crate) async fn in_container<T: Send + 'static>(
+        pid: i32,
+        work: impl FnOnce() -> Result<T, CommandError> + Send + 'static,
+    ) -> Result<Option<T>, CommandError> {
+        let container = Self::of_process(pid);
+        let unless_on_node = move || {
+            // The ID of a container that has just ended may already belong to a process of the node.
+            if read_link("/proc/thread-self/ns/net")? == read_link("/proc/self/ns/net")? {
+                return Ok(None);
+            }
+            work().map(Some)
+        };
+
+        match container.within(unless_on_node).await {
+            Err(_) if read_link(&container.0).is_err() => Ok(None),
+            result => result,
+        }
     }
 }
 

@@ -5,7 +5,6 @@
 //! ([`crate::GATEWAY_OPTION`]): its network's own, from which no route leads on. The engine adds a
 //! route with it, and never looks at that route again. See `design/networks.md`.
 
-use std::fs::read_link;
 use std::net::Ipv4Addr;
 
 use crate::namespace::{CommandError, Namespace, Tool};
@@ -17,17 +16,7 @@ use crate::namespace::{CommandError, Namespace, Tool};
 /// If the container still runs, and may still have the route.
 pub async fn remove_nominal_gateway(pid: i32, gateway: Ipv4Addr) -> Result<(), CommandError> {
     let remove = move || {
-        // The ID of a container that has just ended may already belong to a process of the node.
-        if read_link("/proc/thread-self/ns/net")? == read_link("/proc/self/ns/net")? {
-            return Ok(());
-        }
-        let flush = ["-4", "route", "flush", "exact", "0.0.0.0/0", "via", &gateway.to_string()];
-        Tool::Ip.run(&flush).map(drop)
+        Tool::Ip.run(&["-4", "route", "flush", "exact", "0.0.0.0/0", "via", &gateway.to_string()])
     };
-
-    let is_running = || read_link(format!("/proc/{pid}/ns/net")).is_ok();
-    match Namespace::of_process(pid).within(remove).await {
-        Err(error) if is_running() => Err(error),
-        _ => Ok(()),
-    }
+    Namespace::in_container(pid, remove).await.map(drop)
 }

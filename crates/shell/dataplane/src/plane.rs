@@ -392,6 +392,7 @@ pub(crate) async fn remove_all() -> Result<(), CommandError> {
     wireguard::remove_all().await;
     uplink::remove().await;
     crate::sealed::remove().await;
+    let _best_effort = crate::outbound::release_new_ports().await;
     sender_filter::remove().await;
 
     mesh.and(ports)?;

@@ -131,7 +131,7 @@ pub struct DockerExecutor {
     networks: Arc<Networks>,
     disk: DiskMonitor,
     stalls: StallMonitor,
-    _tasks: [AbortOnDropHandle<()>; 5],
+    _tasks: [AbortOnDropHandle<()>; 6],
 }
 
 impl DockerExecutor {
@@ -163,6 +163,7 @@ impl DockerExecutor {
         let watch = tokio::spawn(events::follow(engine.clone(), lifecycle.tasks()));
         let revived = tokio::spawn(lifecycle.clone().kill_revived());
         let guard = tokio::spawn(lifecycle.clone().guard_disks());
+        let filters = tokio::spawn(lifecycle.clone().refresh_filters());
         let remove_unused = tokio::spawn(networks::remove_unused(networks.clone(), engine.clone()));
         let attached = tokio::spawn(attach::reconcile::run(networks.clone(), engine.clone()));
 
@@ -175,7 +176,8 @@ impl DockerExecutor {
             plugins: Plugins::default(),
             local_networks: local_networks::Prerequisites::default(),
             networks,
-            _tasks: [watch, remove_unused, revived, guard, attached].map(AbortOnDropHandle::new),
+            _tasks: [watch, remove_unused, revived, guard, filters, attached]
+                .map(AbortOnDropHandle::new),
         })
     }
 }

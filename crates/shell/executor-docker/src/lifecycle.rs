@@ -9,6 +9,7 @@ mod health;
 mod kept_files;
 mod leftovers;
 mod one_off;
+mod outbound;
 mod shared_network;
 mod stop;
 mod tunnel;
@@ -113,6 +114,7 @@ pub(crate) struct Lifecycle {
     nano_cpus: AtomicI64,
     last_disk_check: disk_guard::LastCheck,
     disk_suspects: disk_reclaim::Suspects,
+    outbound: outbound::Outbound,
 }
 
 /// The result of an attempt to create a container.
@@ -146,6 +148,7 @@ impl Lifecycle {
             is_rootless: AtomicBool::new(false),
             last_disk_check: disk_guard::LastCheck::default(),
             disk_suspects: disk_reclaim::Suspects::default(),
+            outbound: outbound::Outbound::default(),
             nano_cpus: AtomicI64::new(0),
         }
     }
@@ -507,13 +510,17 @@ impl Lifecycle {
             gate().await?.check()?;
         }
         let baseline = Box::pin(self.take_baseline(run)).await;
+        let turn = Box::pin(self.take_turn(run)).await?;
         gate().await?.check()?;
 
         let docker = self.engine.docker();
         let start = docker.start_container(&id, None::<StartContainerOptions>);
         *entry.observed() = Observed { is_watched: true, baseline, ..Observed::default() };
         self.guard_if_copy(entry, run);
-        match self.limiter.call(start).await {
+        let started = self.limiter.call(start).await;
+        Box::pin(self.end_turn(turn)).await;
+
+        match started {
             Ok(_started_now_or_before) => {
                 cleared.mark();
                 Ok(true)

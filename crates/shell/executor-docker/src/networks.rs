@@ -10,6 +10,7 @@ use bollard::models::{Ipam, NetworkConnectRequest, NetworkCreateRequest};
 use bollard::query_parameters::{
     InspectNetworkOptions, ListContainersOptionsBuilder, ListNetworksOptionsBuilder,
 };
+use dataplane::outbound::ClosedAddresses;
 use dataplane::{DRIVER, DockerPlugin, LazyPlane, Plane, PluginError, ProcessStage};
 use executor::{ExecError, TaskRun};
 use overlay::NodeNetworks;
@@ -227,6 +228,14 @@ impl Networks {
         };
         let _one_at_a_time = self.creating.lock().await;
         crate::sealed::connect(engine, network, pid).await
+    }
+
+    /// Returns the addresses that a preview must not reach.
+    pub(crate) fn closed_addresses(&self) -> Result<ClosedAddresses, ExecError> {
+        let unable = |why| ExecError::rejected(format!("this node {UNABLE}: {why}"));
+        let attached = self.plane().map_err(unable)?.desired().borrow().clone();
+        ClosedAddresses::read(attached.as_ref())
+            .map_err(|why| ExecError::retry(format!("cannot list the node's addresses: {why}")))
     }
 
     /// Records the process of a task, or that it has none, for the routing mesh.

@@ -15,12 +15,24 @@ pub(crate) fn network_of(run: &TaskRun) -> Option<&Network> {
     networks.find(|network| network.spec.is_sealed())
 }
 
-/// Takes raw sockets from a container that may come to have the link. One that joins the namespace
+/// Returns whether a task belongs to a copy, and gets a link to the outside from the engine.
+pub(crate) fn is_copy_with_way_out(run: &TaskRun) -> bool {
+    let spec = &run.task.service_spec;
+    if !types::copies::is_copy(spec) || types::shared_network::joined(spec).is_some() {
+        return false;
+    }
+
+    // A task without networks is on the engine's default bridge.
+    let networks = &run.task.networks;
+    networks.is_empty() || networks.iter().any(|attached| !attached.network.spec.internal)
+}
+
+/// Takes raw sockets from a container that is behind a filter. One that joins the namespace
 /// of another service cannot tell, so it loses them in every copy.
 pub(crate) fn restrict(config: &mut HostConfig, run: &TaskRun) {
     let spec = &run.task.service_spec;
     let may_share = types::copies::is_copy(spec) && types::shared_network::joined(spec).is_some();
-    if network_of(run).is_none() && !may_share {
+    if network_of(run).is_none() && !may_share && !is_copy_with_way_out(run) {
         return;
     }
 
