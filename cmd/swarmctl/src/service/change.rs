@@ -64,7 +64,7 @@ pub(crate) async fn send(client: &Client, update: Update, accepts: bool) -> Resu
     let attempt = format!("{verb} service {}", update.name);
 
     // The request names a version, so a second one makes the change that the user was asked about.
-    let send = async |accepts: bool| {
+    let send = async |accepts: consent::Accepted| {
         let request = update.request.clone();
         manager_client::service::update_with_consequences(client, &attempt, request, accepts).await
     };

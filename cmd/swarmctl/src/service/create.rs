@@ -83,8 +83,9 @@ pub(crate) async fn run(client: &Client, mut args: CreateArgs) -> Result<()> {
     }
 
     crate::ingress::warn_if_disabled(client, &spec).await;
-    let create =
-        async |accepts: bool| manager_client::service::create(client, spec.clone(), accepts).await;
+    let create = async |accepts: consent::Accepted| {
+        manager_client::service::create(client, spec.clone(), accepts).await
+    };
     let created = consent::send_or_ask(args.accept, create).await;
     let service = created.map_err(hints::with_flags)?;
     out::print(&service.id)?;

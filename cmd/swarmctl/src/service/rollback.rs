@@ -12,7 +12,8 @@ use crate::{out, resolve};
 /// Flags of `service rollback`.
 #[derive(Debug, Args)]
 pub(crate) struct RollbackArgs {
-    /// Continue even if that leaves data behind, or removes backups, a value or a login
+    /// Continue even if that leaves data behind, removes backups or a login, or brings back a
+    /// credential
     #[arg(long)]
     accept: bool,
     #[command(flatten)]

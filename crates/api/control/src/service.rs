@@ -111,6 +111,7 @@ impl ServiceUpdate {
             && let Some(previous) = &service.previous_spec
         {
             review.note_wanted(previous);
+            review.note_rollback();
         }
 
         review

@@ -3,6 +3,8 @@
 use std::io::{IsTerminal, stderr, stdin};
 
 use rpc::Refusal;
+pub use rpc::admission::Accepted;
+use types::hash::fnv1a;
 
 use crate::error::{CliError, Result};
 use crate::out;
@@ -47,16 +49,17 @@ pub async fn ask(attempt: &str, harms: &[String]) -> Result<()> {
 }
 
 /// Sends a change of one service. If the leader refuses its harm and the user then agrees, sends it
-/// again. `send` is told whether to accept harm.
+/// again. `send` is told which harm to accept.
 ///
 /// # Errors
 /// Those of `send`, or if the user does not agree.
-pub async fn send_or_ask<T>(accepts: bool, send: impl AsyncFn(bool) -> Result<T>) -> Result<T> {
-    match send(accepts).await {
+pub async fn send_or_ask<T>(accepts: bool, send: impl AsyncFn(Accepted) -> Result<T>) -> Result<T> {
+    match send(accepts.into()).await {
         Err(CliError::Call { attempt, why, refusal: Some(Refusal::Harmful), .. }) if can_ask() => {
             let harms = why.lines().next().unwrap_or_default().to_owned();
+            let accepted = Accepted::Refusal(fnv1a(&harms));
             ask(&attempt, &[harms]).await?;
-            send(true).await
+            send(accepted).await
         }
         answer => answer,
     }

@@ -1,5 +1,6 @@
 //! Creating, updating and removing services.
 
+use rpc::admission::Accepted;
 use wire::api::{self, Service, ServiceSpec};
 
 use crate::client::{Client, call};
@@ -8,15 +9,19 @@ use crate::out::inspect::combine_errors;
 use crate::wait::{WaitArgs, removal};
 use crate::{out, resolve};
 
-/// Creates a service. `accepts` says whether the user accepts harm.
+/// Creates a service. `accepts` says which harm the user accepts.
 ///
 /// # Errors
 /// If the cluster refuses.
-pub async fn create(client: &Client, spec: ServiceSpec, accepts: bool) -> Result<Service> {
+pub async fn create(
+    client: &Client,
+    spec: ServiceSpec,
+    accepts: impl Into<Accepted>,
+) -> Result<Service> {
     let name = spec.annotations.as_ref().map_or("", |a| &a.name);
     let attempt = format!("create service {name}");
     let request = api::CreateServiceRequest { spec: Some(spec) };
-    let request = rpc::admission::with_acceptance(tonic::Request::new(request), accepts);
+    let request = rpc::admission::with_acceptance(tonic::Request::new(request), accepts.into());
     let created = call(&attempt, client.control().create_service(request)).await?;
     Ok(created.service.unwrap_or_default())
 }
@@ -43,7 +48,7 @@ pub struct Updated {
 }
 
 /// Like [`update`], for a caller that has not shown the consequences beforehand. `accepts` says
-/// whether the user accepts harm.
+/// which harm the user accepts.
 ///
 /// # Errors
 /// If the cluster refuses.
@@ -51,8 +56,9 @@ pub async fn update_with_consequences(
     client: &Client,
     attempt: &str,
     request: api::UpdateServiceRequest,
-    accepts: bool,
+    accepts: impl Into<Accepted>,
 ) -> Result<Updated> {
+    let accepts = accepts.into();
     let send = async {
         let request = rpc::admission::from_full_client(request);
         let request = rpc::admission::with_acceptance(request, accepts);

@@ -78,6 +78,17 @@ pub enum Effect {
         /// Where and why they close, and how to keep them open.
         how: String,
     },
+    /// A rollback opens published ports that the defaults have closed.
+    PortsOpened {
+        /// The ports.
+        ports: PortSet,
+        /// The names of the nodes on which they open.
+        nodes: String,
+    },
+    /// A rollback brings back an earlier value of the credential in this variable.
+    VariableReturned(String),
+    /// A rollback brings back the secret with this name.
+    SecretReturned(String),
     /// Requests no longer pass a middleware that decides who may reach the tasks.
     LoginRemoved {
         /// The host and path of the requests.
@@ -98,6 +109,11 @@ impl Effect {
     /// Returns whether this concerns the image that runs on the data.
     pub fn is_about_image(&self) -> bool {
         matches!(self, Self::ImageDowngraded | Self::SnapshotImpossible { .. })
+    }
+
+    /// Returns whether a rollback brings back an earlier credential.
+    pub fn is_about_credential(&self) -> bool {
+        matches!(self, Self::VariableReturned(_) | Self::SecretReturned(_))
     }
 
     /// Returns whether the application loses something, as opposed to keeping it.
@@ -204,6 +220,11 @@ impl fmt::Display for Effect {
                 )
             }
             Self::PortsClosed { ports, how } => write!(f, "port {ports} closes {how}"),
+            Self::PortsOpened { ports, nodes } => {
+                write!(f, "port {ports} opens to other machines again on {nodes}")
+            }
+            Self::VariableReturned(name) => write!(f, "variable {name} gets an earlier value"),
+            Self::SecretReturned(name) => write!(f, "the earlier secret {name} returns"),
             Self::LoginRemoved { address, middleware } => {
                 write!(f, "route {address} is no longer protected by {middleware}")
             }

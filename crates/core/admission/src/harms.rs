@@ -20,6 +20,8 @@ pub enum Consent<'a> {
     All,
     /// The harms with these sentences, which the user has read. The list may be empty.
     Shown(&'a [String]),
+    /// The harms of a refusal that the user has read, by the checksum of its first line.
+    Refusal(u32),
     /// The change of one service whose code is in a label, for a client that has no `--accept`.
     Label {
         /// The service before the change, unless it is new.
@@ -57,6 +59,11 @@ impl Harms {
         self.0.retain(|harm| !harm.effect.is_about_image());
     }
 
+    /// Returns whether a rollback brings back an earlier credential.
+    pub fn has_credentials(&self) -> bool {
+        self.0.iter().any(|harm| harm.effect.is_about_credential())
+    }
+
     /// Returns the harms as printable sentences.
     pub fn sentences(&self) -> Vec<String> {
         sentences(&self.0)
@@ -80,10 +87,12 @@ pub fn check(harms: &[String], consent: Consent<'_>) -> Result<(), ControlError>
         return Ok(());
     }
 
+    let causes = harms.join("; ");
     let remedy = match consent {
         Consent::All => return Ok(()),
         Consent::Shown(shown) if harms.iter().all(|harm| shown.contains(harm)) => return Ok(()),
-        Consent::Shown(_) => "add --accept".to_owned(),
+        Consent::Refusal(checksum) if checksum == fnv1a(&causes) => return Ok(()),
+        Consent::Shown(_) | Consent::Refusal(_) => "add --accept".to_owned(),
         Consent::Label { old, new, code } => {
             let expected = code_of(harms, old, new);
             if code.map(str::trim) == Some(expected.as_str()) {
@@ -92,10 +101,7 @@ pub fn check(harms: &[String], consent: Consent<'_>) -> Result<(), ControlError>
             format!("give the service the label {ACCEPT_LABEL}={expected}")
         }
     };
-    Err(ControlError::Harmful(format!(
-        "{}\nhint: if that is what you want, {remedy}",
-        harms.join("; ")
-    )))
+    Err(ControlError::Harmful(format!("{causes}\nhint: if that is what you want, {remedy}")))
 }
 
 /// Identifies a change, so that a label which stays in a file does not cover a later one.
@@ -121,6 +127,9 @@ impl Effect {
             | Self::RetentionShortened { .. }
             | Self::SnapshotImpossible { .. }
             | Self::PortsClosed { .. }
+            | Self::PortsOpened { .. }
+            | Self::VariableReturned(_)
+            | Self::SecretReturned(_)
             | Self::LoginRemoved { .. } => true,
             // A service that already has the earlier image can still be scaled and restarted.
             Self::ImageDowngraded => change.old.map(image_of) != change.new.map(image_of),

@@ -10,6 +10,7 @@
 //! [`Review`], and refuses its [`Harms`]. See `design/admission.md`.
 
 mod consequence;
+pub mod credentials;
 mod data;
 pub mod former_writers;
 pub mod harms;
@@ -135,6 +136,8 @@ pub struct Review {
     first_change: usize,
     /// The specs that were asked for, by the names of their services.
     wanted: BTreeMap<String, ServiceSpec>,
+    /// Whether a user returns to earlier specs, which they have not written just now.
+    is_rollback: bool,
 }
 
 impl Review {
@@ -144,7 +147,13 @@ impl Review {
             before: draft.state().clone(),
             first_change: draft.changes().len(),
             wanted: BTreeMap::new(),
+            is_rollback: false,
         }
+    }
+
+    /// Notes that a user rolls back, so that the answer says what returns unasked.
+    pub fn note_rollback(&mut self) {
+        self.is_rollback = true;
     }
 
     /// Notes the spec that was asked for, so that the answer can say what the service has kept.
@@ -154,7 +163,20 @@ impl Review {
 
     /// Returns the consequences of the edits.
     pub fn finish(&self, draft: &Draft) -> Vec<Consequence> {
-        review(&self.before, draft.state(), &self.changes(draft))
+        let changes = self.changes(draft);
+        let mut consequences = review(&self.before, draft.state(), &changes);
+        if !self.is_rollback {
+            return consequences;
+        }
+
+        for change in &changes {
+            let opened = ports::opened(&self.before, draft.state(), change);
+            let effects = credentials::returned(change).into_iter().chain(opened);
+            let service = || change.name.to_owned();
+            consequences.extend(effects.map(|effect| Consequence { service: service(), effect }));
+        }
+        consequences.sort_by_key(|consequence| !consequence.effect.is_loss());
+        consequences
     }
 
     /// Returns those of the `consequences` of the edits that need consent.

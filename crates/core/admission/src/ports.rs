@@ -58,6 +58,39 @@ pub(super) fn closed(before: &State, after: &State, change: &ServiceChange<'_>) 
     by_cause.into_iter().map(to_effect).collect()
 }
 
+/// Returns the ports that a rollback opens, because its spec is from before the defaults applied.
+pub(super) fn opened(before: &State, after: &State, change: &ServiceChange<'_>) -> Option<Effect> {
+    let (old, new) = change.old.zip(change.new)?;
+    let service = service_named(before, change.name)?;
+    let old_reach = ServiceReach::new(before, Some(service.id), old);
+    let new_reach = ServiceReach::new(after, Some(service.id), new);
+    let kept: BTreeSet<_> = new.endpoint.iter().flat_map(|endpoint| &endpoint.ports).collect();
+    let ports = service.endpoint.iter().flat_map(|both| iter::zip(&both.spec.ports, &both.ports));
+
+    let mut numbers = Vec::new();
+    let mut nodes = BTreeSet::new();
+    for (asked, port) in ports {
+        if !kept.contains(asked)
+            || has_same_rules(old_reach.defaults(), new_reach.defaults(), asked)
+        {
+            continue;
+        }
+
+        let number = port.published_port;
+        let was_open = open_nodes(before, asked, old_reach.of(asked, number));
+        let gained = &open_nodes(after, asked, new_reach.of(asked, number)) - &was_open;
+        if !gained.is_empty() {
+            numbers.push((port.protocol, number));
+            nodes.extend(gained);
+        }
+    }
+
+    (!nodes.is_empty()).then(|| Effect::PortsOpened {
+        ports: PortSet::from_iter(numbers),
+        nodes: overlay::reach::node_names(after, &nodes),
+    })
+}
+
 fn has_same_rules(old: &PortDefaults<'_>, new: &PortDefaults<'_>, asked: &PortConfig) -> bool {
     old.lacks_address(asked) == new.lacks_address(asked)
         && old.lacks_mode(asked) == new.lacks_mode(asked)
@@ -177,6 +210,26 @@ mod tests {
             upgrade(published().with_constraint("node.hostname==n2")),
             ["service web: port 8080-8081/tcp closes on n1, where the service cannot run; to \
                  keep it open, give it `mode: ingress`"]
+        );
+    }
+
+    #[test]
+    fn a_return_to_a_spec_without_the_defaults_opens_what_they_have_closed() {
+        let roll_back = |earlier: ServiceSpec| {
+            let world = running(with_defaults(earlier.clone()));
+            let stored = world.service("web");
+            let old = Some(&*stored.spec);
+            let change = ServiceChange { name: "web", old, wanted: None, new: Some(&earlier) };
+            opened(&world.state, &world.state, &change).map(|effect| effect.to_string())
+        };
+        let opens_on =
+            |nodes| format!("port 8080-8081/tcp opens to other machines again on {nodes}");
+
+        assert_eq!(roll_back(published()), None);
+        assert_eq!(roll_back(published().with_image("redis")), Some(opens_on("n1, n2")));
+        assert_eq!(
+            roll_back(published().with_constraint("node.hostname==n2")),
+            Some(opens_on("n1"))
         );
     }
 

@@ -12,17 +12,16 @@ use super::Result;
 pub enum Acceptance {
     /// The client has `--accept`, and says whether it was given.
     Flag(bool),
+    /// The user has confirmed the harms of a refusal, which has this checksum.
+    Refusal(u32),
     /// The client can only send a code in a label.
     Label(Option<String>),
 }
 
 impl Acceptance {
-    /// Reads a request with this spec. `flag` is absent unless `swarmctl` has sent it.
-    pub fn of(flag: Option<bool>, spec: &ServiceSpec) -> Self {
-        match flag {
-            Some(accepts) => Self::Flag(accepts),
-            None => Self::Label(spec.annotations.labels.get(ACCEPT_LABEL).cloned()),
-        }
+    /// Reads the label in the spec of a request from a client other than `swarmctl`.
+    pub fn of_label(spec: &ServiceSpec) -> Self {
+        Self::Label(spec.annotations.labels.get(ACCEPT_LABEL).cloned())
     }
 
     /// Ends the review of a change that has stored `service`, and returns its consequences.
@@ -37,6 +36,7 @@ impl Acceptance {
     ) -> Result<Vec<Consequence>> {
         let consent = match self {
             Self::Flag(accepts) => Consent::given(*accepts, &[]),
+            Self::Refusal(checksum) => Consent::Refusal(*checksum),
             Self::Label(code) => Consent::Label {
                 old: review.before().services().get(service.id).map(|old| &**old),
                 new: &service.spec,

@@ -40,6 +40,15 @@ fn only_the_harms_that_the_user_has_read_are_accepted() {
 }
 
 #[test]
+fn the_answer_to_a_refusal_covers_only_the_harms_of_that_refusal() {
+    let refusal = moved_to("other").check(Consent::Shown(&[])).unwrap_err().to_string();
+    let consent = Consent::Refusal(types::hash::fnv1a(refusal.lines().next().unwrap()));
+
+    assert!(moved_to("other").check(consent).is_ok());
+    assert!(moved_to("third").check(consent).is_err());
+}
+
+#[test]
 fn a_label_covers_only_the_change_whose_code_was_printed() {
     let old = Service::new(ServiceId::MIN, db(volume("data", &[])));
     let new = db(volume("other", &[]));

@@ -12,6 +12,7 @@ use control::{
     ControlError, cluster, config, crud, extension, network, node, secret, service, task,
 };
 use raft_store::entropy::SystemEntropy;
+use rpc::admission::Accepted;
 use rpc::api::control_server::Control;
 use tonic::{Request, Response, Status};
 use types::{Annotations, Secret};
@@ -40,6 +41,16 @@ fn volumes_unsupported<T>() -> Reply<T> {
 
 fn redacted_secret(secret: &Secret) -> api::Secret {
     wire::convert::secret_without_data(secret)
+}
+
+/// Returns how a request with this spec accepts harm. Only `swarmctl` sends `accepted`.
+fn acceptance_of(accepted: Option<Accepted>, spec: &types::ServiceSpec) -> Acceptance {
+    match accepted {
+        Some(Accepted::Nothing) => Acceptance::Flag(false),
+        Some(Accepted::All) => Acceptance::Flag(true),
+        Some(Accepted::Refusal(checksum)) => Acceptance::Refusal(checksum),
+        None => Acceptance::of_label(spec),
+    }
 }
 
 impl Control for ControlApi {
@@ -179,7 +190,7 @@ impl Control for ControlApi {
     ) -> Reply<api::CreateServiceResponse> {
         let accepts = rpc::admission::acceptance(&request);
         let spec = service::spec(request.into_inner().spec).or_status()?;
-        let acceptance = Acceptance::of(accepts, &spec);
+        let acceptance = acceptance_of(accepts, &spec);
 
         self.edit(|draft| {
             let now = draft.state().time();
@@ -208,7 +219,7 @@ impl Control for ControlApi {
         let rollback = request.rollback() == api::update_service_request::Rollback::Previous;
         let id = request.service_id;
         let spec = service::spec(request.spec).or_status()?;
-        let acceptance = Acceptance::of(accepts, &spec);
+        let acceptance = acceptance_of(accepts, &spec);
         let login = transport::current_login()?;
 
         let edited = self.edit(|draft| {
