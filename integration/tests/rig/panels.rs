@@ -111,17 +111,22 @@ impl Panel {
     }
 
     /// Reads the service, edits its task template and sends it back.
+    /// Returns whether the update is accepted, and the answer.
+    fn send_update(&self, step: &str, edit: &impl Fn(&mut Value)) -> Result<(bool, Value)> {
+        let mut service = self.manager.http("GET /services/app", "")?.1;
+        let template = &mut service["Spec"]["TaskTemplate"];
+        template["ContainerSpec"]["Env"] = json!([format!("STEP={step}")]);
+        edit(template);
+
+        let request = format!("POST /services/app/update?version={}", service["Version"]["Index"]);
+        let (status, answer) = self.manager.http(&request, &service["Spec"].to_string())?;
+        Ok((status == 200, answer))
+    }
+
     fn update(&self, step: &str, edit: impl Fn(&mut Value)) -> Result<String> {
         wait_for("the update to be accepted", SOON, || {
-            let mut service = self.manager.http("GET /services/app", "")?.1;
-            let template = &mut service["Spec"]["TaskTemplate"];
-            template["ContainerSpec"]["Env"] = json!([format!("STEP={step}")]);
-            edit(template);
-
-            let request =
-                format!("POST /services/app/update?version={}", service["Version"]["Index"]);
-            let (status, answer) = self.manager.http(&request, &service["Spec"].to_string())?;
-            ensure!(status == 200, "{answer}");
+            let (is_accepted, answer) = self.send_update(step, &edit)?;
+            ensure!(is_accepted, "{answer}");
             Ok(Some(()))
         })?;
         self.releases(step)
@@ -250,14 +255,16 @@ fn check_that_only_updates_change_the_image(cluster: &Cluster, panel: &Panel) ->
     assert_eq!(panel.releases("edited")?, "edited 3, edited 3");
     panel.update("again", force)?;
 
-    // Without the registry, the service keeps its digest.
+    // Without the registry, a forced update could bring no newer image.
     let block = |host: usize, action: &str| {
         let rule = "OUTPUT -p tcp --dport 5000 -j REJECT --reject-with tcp-reset";
         rig.on(host, &["sh", "-c", &format!("iptables {action} {rule}")])
     };
     block(1, "-I")?;
     block(2, "-I")?;
-    assert_eq!(panel.update("offline", force)?, "offline 4, offline 4");
+    let refusal = panel.send_update("offline", &force)?.1.to_string();
+    assert!(refusal.contains("cannot look up image"), "{refusal}");
+    assert_eq!(panel.releases("again")?, "again 4, again 4");
 
     // A node that cannot pull uses its own copy.
     block(1, "-D")?;

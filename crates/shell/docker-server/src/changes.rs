@@ -44,7 +44,7 @@ pub(crate) async fn apply(cx: &Context, change: &Change, mut request: Request) -
         warnings = change::lenient::amend(&state, old, spec);
         image_tag::check_builds(&state, old, spec)?;
         if let Some(lookup) = image_tag::plan(&state, old, spec) {
-            warnings.extend(Box::pin(crate::image_tags::resolve(cx, lookup, spec)).await?);
+            Box::pin(crate::image_tags::resolve(cx, lookup, spec)).await?;
         }
     }
 

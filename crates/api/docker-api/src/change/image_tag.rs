@@ -3,7 +3,7 @@
 //! | The request | The stored image |
 //! |---|---|
 //! | Creates the service, changes its image or raises `ForceUpdate` | What the registry has now |
-//! | The same, if the lookup fails | The service's digest for this tag, or else the tag |
+//! | The same, if the lookup fails | The tag. An error if the service has a digest for it |
 //! | Changes anything else | Unchanged |
 //!
 //! If projects have built the name, a service of a stack gets the image that the name means there.
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forced_update_looks_the_tag_up_and_can_fall_back_to_its_digest() {
+    fn a_forced_update_looks_the_tag_up_and_knows_the_digest_that_it_would_replace() {
         let lookup = update(&mut sent(TAG, 2)).unwrap();
         assert_eq!(lookup.current_image.as_deref(), Some(PINNED));
         assert_eq!(lookup.registry_auth, "login");
