@@ -24,7 +24,7 @@ use control_base::lookup::service_named;
 use types::level::REQUIRED_SNAPSHOTS;
 use types::local_snapshot::LocalSnapshot;
 use types::operation::{OperationKind, OperationOutcome, Phase};
-use types::release::{Member, MemberState, Release};
+use types::release::{Member, MemberState, Release, ReleaseState};
 use types::{Capability, Entropy, Meta, NodeId, Operation, OperationId};
 use volume_claims::continuity::mounts_of;
 use volume_claims::writers::required::has_fresh_backup;
@@ -37,7 +37,7 @@ use super::Result;
 pub(super) enum Occasion {
     /// A release, which fails with the snapshot.
     Release,
-    /// A release whose user accepts that it continues without one.
+    /// A release with `--accept`, which continues without a snapshot that has failed before.
     AcceptedRelease,
     /// A one-off command or an update by hand.
     OutsideRelease,
@@ -79,7 +79,9 @@ fn operations(
     let is_outside_release = occasion == Occasion::OutsideRelease;
     let mut operations = Vec::new();
     for scope in scope::of_release(state, release, is_outside_release) {
-        let is_required = occasion != Occasion::AcceptedRelease && is_only_way_back(state, &scope);
+        let is_waived =
+            occasion == Occasion::AcceptedRelease && has_just_failed(state, release, &scope);
+        let is_required = !is_waived && is_only_way_back(state, &scope);
 
         for (node, volumes) in scope.volumes_by_node(state) {
             let Some((volume, slot)) = volumes.first_key_value() else { continue };
@@ -111,6 +113,22 @@ fn operations(
         }
     }
     operations
+}
+
+/// Whether the release before this one has failed together with a snapshot of the same data. Only
+/// then has the user seen the risk, and `--accept` may have been meant for another harm otherwise.
+fn has_just_failed(state: &State, release: &Release, scope: &scope::Scope) -> bool {
+    let mut releases = state.releases_of(release.stack()).into_iter();
+    let previous = releases.find(|other| other.number < release.number);
+    let Some(failed) = previous.filter(|previous| previous.state != ReleaseState::Deployed) else {
+        return false;
+    };
+
+    let nodes = scope.volumes_by_node(state);
+    let is_in_scope = |name: &&str| nodes.values().any(|volumes| volumes.contains_key(*name));
+    taken_by(state, failed)
+        .iter()
+        .any(|snapshot| snapshot.failure().is_some() && snapshot.volumes().iter().any(is_in_scope))
 }
 
 /// Whether a snapshot can begin, and no fresh backups take its place. If it cannot begin, the

@@ -227,7 +227,7 @@ fn an_undo_stops_the_newer_clients_too_and_names_the_data_that_stays() {
 }
 
 #[test]
-fn a_missing_snapshot_delays_no_deploy_and_no_older_one_replaces_it() {
+fn a_waived_snapshot_delays_no_deploy_and_no_older_one_replaces_it() {
     for phase in [Phase::Assigned, Phase::Running, Phase::Swapping] {
         let mut shop = Shop::with_data(&[db(1)]);
         let failed = shop.upgrade_to(&[with_volume(spec("db", "broken"), "data")]);
@@ -236,14 +236,17 @@ fn a_missing_snapshot_delays_no_deploy_and_no_older_one_replaces_it() {
         assert!(failed.notes.concat().contains("--with-data"));
 
         shop.start(&[db(2)]);
+        shop.finish_work(|_| true);
+        shop.start(&[db(2)]);
         assert_eq!(shop.finish_work(|operation| operation.phase == phase).outcome, "deployed");
-        shop.assert_undo_refused(0, "before release 3 is missing: no room");
+        shop.assert_undo_refused(0, "before release 4 is missing: no room");
     }
 }
 
 #[test]
 fn a_silent_node_and_an_expired_snapshot_are_named() {
     let mut shop = Shop::with_data(&[db(1)]);
+    assert_eq!(shop.deploy(&[db(2)]).outcome, "rolled back");
     assert_eq!(shop.deploy(&[db(2)]).outcome, "deployed");
     shop.assert_undo_refused(0, "did not respond");
 

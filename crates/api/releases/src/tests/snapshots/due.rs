@@ -48,6 +48,21 @@ fn an_upgrade_whose_snapshot_fails_leaves_the_data_to_the_old_image() {
 }
 
 #[test]
+fn accepting_harm_waives_only_a_snapshot_whose_failure_the_user_has_seen() {
+    let mut shop = Shop::with_data(&[db(1)]);
+
+    for expected in ["db:1", "db:2"] {
+        shop.start(&[db(2)]);
+        shop.finish_work(|_| true);
+        assert_eq!(shop.image("db"), expected);
+    }
+
+    shop.start(&[db(3)]);
+    shop.finish_work(|_| true);
+    assert_eq!(shop.image("db"), "db:2", "the consent was for the upgrade before");
+}
+
+#[test]
 fn an_upgrade_with_its_snapshot_needs_no_consent_and_can_be_undone() {
     let mut shop = Shop::with_data(&[postgres(16)]);
     shop.start_without_consent(postgres(17)).unwrap();
