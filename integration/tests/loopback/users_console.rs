@@ -180,7 +180,13 @@ fn a_rollback_and_a_shell_are_held_to_the_stack_and_the_origin_and_audited() -> 
     let roll_back = |form| console.post("ci", "/stack/rollback", form);
     assert_has(roll_back("id=shop&number=1&newest=1")?, "since you opened");
     assert_has(roll_back("id=shop&number=9&newest=2")?, "release 9");
-    assert_has(roll_back("id=shop&number=1&newest=2")?, "number=3");
+    assert_has(roll_back("id=shop&number=1&newest=2&harms=1")?, "the form has not shown");
+    let form = console.get("ci", "/stack/rollback?id=shop&number=1")?;
+    assert_has(&form, "variable PASSWORD gets an earlier value");
+    let shown = form.split(r#"name="harms" value=""#).nth(1).unwrap_or_default();
+    let shown = shown.split('"').next().unwrap_or_default();
+    let confirmed = format!("id=shop&number=1&newest=2&harms={shown}");
+    assert_has(console.post("ci", "/stack/rollback", &confirmed)?, "number=3");
     site.eventually("root service inspect shop_web -f '{{json .Spec}}' | grep PASSWORD=canary")?;
     let restore = |form| console.post("ci", "/volume/restore", form);
     assert_has(restore("id=shop_data&slot=0")?, "choose a backup");

@@ -3,9 +3,16 @@
 //! Each file has three versions: the project's, the volume's, and the one that was last sent,
 //! which the [`Baseline`] records. [`Step::of`] compares them. All files are compared before
 //! the first is written, and one conflict stops the command. Nothing is ever deleted.
+//!
+//! Deploys and rollbacks write files by the same rule, as a [`transfer`].
 
+mod batch;
 mod databases;
+mod edits;
+mod replaced;
+mod restore;
 mod rule;
+mod transfer;
 mod volume;
 
 use std::collections::BTreeSet;
@@ -18,6 +25,8 @@ use deploy::{Baseline, Fingerprint};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use self::databases::Databases;
+pub(super) use self::edits::Edits;
+pub(super) use self::restore::Restoration;
 use self::rule::{Preference, Step};
 use self::volume::{Existing, Outgoing, VolumeCopy};
 use super::{ProjectArgs, report, up};
@@ -151,7 +160,7 @@ pub(super) async fn run(
     report::replace_traefik(client, &mut files, &host).await?;
     let stack = Stack::of(&files, &host).map_err(report::error)?;
 
-    let transfer = Transfer {
+    let sync = SyncRun {
         client,
         stack: &stack.name,
         selection: Selection::find(&stack, &args.path)?,
@@ -159,15 +168,15 @@ pub(super) async fn run(
         dry_run,
     };
     if dry_run {
-        return transfer.run(project).await;
+        return sync.run().await;
     }
 
     // A deploy would replace the containers, and another transfer the baseline.
     let lease = Lease::new(client, &stack.name, None);
-    lease.hold(Box::pin(transfer.run(project))).await
+    lease.hold(Box::pin(sync.run())).await
 }
 
-struct Transfer<'a> {
+struct SyncRun<'a> {
     client: &'a Client,
     stack: &'a str,
     selection: Selection<'a>,
@@ -175,14 +184,11 @@ struct Transfer<'a> {
     dry_run: bool,
 }
 
-impl Transfer<'_> {
-    async fn run(&self, project: &ProjectArgs) -> Result<()> {
+impl SyncRun<'_> {
+    async fn run(&self) -> Result<()> {
         let Self { client, selection, .. } = self;
         let seed = selection.seed;
-        let deployed = project.deployed(client, &[]).await?;
-        let mut services = Vec::from_iter(deployed.services);
-        services.extend(deploy::one_offs(client, self.stack).await?);
-        let copies = VolumeCopy::find_all(client, &services, &seed.volume).await?;
+        let copies = VolumeCopy::find_all(client, self.stack, &seed.volume).await?;
         if copies.is_empty() {
             return Err(CliError::Failed(format!(
                 "no container writes to {}\nhint: deploy the project, or start its service",

@@ -23,6 +23,7 @@ mod order;
 mod previous;
 mod project_settings;
 mod reachability;
+pub mod replaced_files;
 pub mod retention;
 mod rollback;
 mod routes;

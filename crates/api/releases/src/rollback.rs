@@ -4,23 +4,25 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use admission::{Consent, Harms};
+use admission::{Consent, Harms, credentials};
 use cluster_state::{Draft, State};
 use control::service::scaling::keep_replicas;
 use control_base::error::ControlError;
 use control_base::lookup::service_named;
 use control_base::registry_login;
 use types::container::MountKind;
+use types::hash::fnv1a;
 use types::release::{Member, MemberAction, MemberState, Origin, Release, ReleaseState};
 use types::{Entropy, ServiceSpec};
 use volume_claims::writers;
+use wire::api;
 use wire::swarm::v1 as pb;
 
 use super::consequences::admit_restored;
 use super::snapshots::{Occasion, outside, restore};
-use super::stack::{current_members, new_member};
+use super::stack::{current_members, new_member, services_of};
 use super::start::{self, Caller, Recorded};
-use super::{Result, data, find, image_of, is_same, last_good, project_settings};
+use super::{Result, data, find, image_of, is_same, last_good, project_settings, replaced_files};
 
 /// Starts a rollback. For a dry run, the caller drops the draft.
 ///
@@ -36,13 +38,11 @@ pub fn roll_back(
     let state = draft.state().clone();
     let stack = request.stack.as_str();
     let mut release = start::new_release(&state, stack, caller, entropy)?;
-    if request.previewed != 0 && request.previewed != release.number {
-        let text = format!("stack {stack} has had another release in the meantime");
-        return Err(ControlError::Outdated(text));
-    }
+    check_preview(&state, request, release.number)?;
 
     let nothing = |why: String| pb::RollbackReleaseResponse {
         warnings: vec![why],
+        keeps_variables: request.keeps_variables,
         ..pb::RollbackReleaseResponse::default()
     };
     let newest = find(&state, stack, release.number - 1)?;
@@ -63,66 +63,128 @@ pub fn roll_back(
         0 => default_target(&state, newest)?,
         number => find(&state, stack, number)?,
     };
-    let number = target.number;
-    if let Some(why) = obstacle(&state, target) {
-        let text = format!("release {number} cannot be restored: {why}");
-        return Err(ControlError::Precondition(text));
-    }
-    release.origin = Origin::Rollback(number);
-    release.revision.clone_from(&target.revision);
-    // The commits of an earlier owner of the stack's name stay hidden from its deployers.
-    if state.stack(stack).is_none_or(|record| record.has_release(target)) {
-        release.commit.clone_from(&target.commit);
-    }
-    release.settings = Some(project_settings::of_rollback(target));
-    release.members = members(&state, target, release.is_confined)?;
-    let is_waiting = |member: &Member| member.state == MemberState::Waiting;
-    if target.id == newest.id && !undoes_command && !release.members.iter().any(is_waiting) {
-        return Ok(nothing(format!("the project already runs release {number}")));
+    aim_at(&state, &mut release, target, request.keeps_variables)?;
+    if target.id == newest.id && !undoes_command && waiting(&release).next().is_none() {
+        return Ok(nothing(format!("the project already runs release {}", target.number)));
     }
 
     let mut restored = restore::Restored::default();
     if request.with_data {
         restored = restore::start(draft, &mut release, target, &request.snapshots, entropy)?;
     }
-    let changed = release.members.iter().filter(|member| {
-        is_waiting(member) && !restore::writes_to(&state, member, &restored.volumes)
-    });
+    let changed =
+        waiting(&release).filter(|member| !restore::writes_to(&state, member, &restored.volumes));
     let mut warnings: Vec<_> = changed.filter_map(|member| data_warning(&state, member)).collect();
     if request.with_data {
         warnings.extend(restore::remaining_data(&state, &release, &restored.volumes));
         warnings.extend(restored.warnings);
     }
 
-    let waiting = release.members.iter().filter(|member| is_waiting(member));
-    let decrypted: Vec<_> =
-        waiting.filter_map(|member| decryption_warning(&state, member)).collect();
-    warnings.extend_from_slice(&decrypted);
+    let mut other_harms: Vec<_> =
+        waiting(&release).filter_map(|member| decryption_warning(&state, member)).collect();
+    if !request.restores_files {
+        other_harms.extend(replaced_files::harms(&state, target));
+    }
+    warnings.extend_from_slice(&other_harms);
 
+    let services = if request.dry_run { changed_specs(&state, &release) } else { Vec::new() };
     let occasion = Occasion::of_release(request.accepts_harms);
     let Recorded { release, consequences, harms } =
         start::record(draft, release, target, occasion, entropy)?;
-    let harms = check_harms(request, harms, decrypted)?;
+    let returns_credentials = harms.has_credentials();
+    let harms = check_harms(request, harms, other_harms)?;
 
     // Clients print both the warnings and the notes.
     warnings.extend(consequences.into_iter().filter(|text| !release.notes.contains(text)));
     let paused = crate::git::gate::yield_to_person(draft, &request.stack, "rolled back")?;
     warnings.extend(paused.filter(|_| !request.dry_run));
-    Ok(pb::RollbackReleaseResponse { warnings, release: Some(release), harms })
+    Ok(pb::RollbackReleaseResponse {
+        warnings,
+        release: Some(release),
+        harms,
+        services,
+        keeps_variables: request.keeps_variables,
+        checksum: checksum(&state, stack),
+        returns_credentials,
+    })
+}
+
+/// Fails unless the rollback, which gets this number, is still the one that the user has seen.
+fn check_preview(state: &State, request: &pb::RollbackReleaseRequest, number: u64) -> Result<()> {
+    let stack = &request.stack;
+    let change = if ![0, number].contains(&request.previewed) {
+        "has had another release"
+    } else if ![0, checksum(state, stack)].contains(&request.previewed_checksum) {
+        "has had an update of a service"
+    } else {
+        return Ok(());
+    };
+    Err(ControlError::Outdated(format!("stack {stack} {change} in the meantime")))
+}
+
+/// Identifies the specs of a stack's services. The version of a service's rollback target stands
+/// for its spec, because it stays when the service is scaled.
+fn checksum(state: &State, stack: &str) -> u32 {
+    let versions: BTreeSet<_> = services_of(state, stack)
+        .map(|service| (service.id.to_string(), service.previous_spec_version))
+        .collect();
+    fnv1a(&format!("{versions:?}"))
+}
+
+/// Makes a new release the return to `target`.
+fn aim_at(
+    state: &State,
+    release: &mut Release,
+    target: &Release,
+    keeps_variables: bool,
+) -> Result<()> {
+    let number = target.number;
+    if let Some(why) = obstacle(state, target) {
+        let text = format!("release {number} cannot be restored: {why}");
+        return Err(ControlError::Precondition(text));
+    }
+
+    release.origin = Origin::Rollback(number);
+    release.revision.clone_from(&target.revision);
+    // The commits of an earlier owner of the stack's name stay hidden from its deployers.
+    if state.stack(target.stack()).is_none_or(|record| record.has_release(target)) {
+        release.commit.clone_from(&target.commit);
+    }
+    release.settings = Some(project_settings::of_rollback(target));
+    release.members = members(state, target, release.is_confined, keeps_variables)?;
+    Ok(())
+}
+
+/// Returns the members that a rollback changes.
+fn waiting(release: &Release) -> impl Iterator<Item = &Member> {
+    release.members.iter().filter(|member| member.state == MemberState::Waiting)
+}
+
+/// Returns both specs of each service that a rollback updates. A dry run reads the state as its
+/// caller may see it, so they show nothing more.
+fn changed_specs(state: &State, release: &Release) -> Vec<pb::RolledBackService> {
+    let shown = |spec: &Arc<ServiceSpec>| api::ServiceSpec::from(&*registry_login::hidden(spec));
+    let to_pair = |member: &Member| {
+        Some(pb::RolledBackService {
+            current: Some(shown(&service_named(state, &member.name)?.spec)),
+            restored: Some(shown(member.spec.as_ref()?)),
+        })
+    };
+    waiting(release).filter_map(to_pair).collect()
 }
 
 /// Returns the harms of a rollback, and refuses them unless it is a dry run or they are accepted.
 fn check_harms(
     request: &pb::RollbackReleaseRequest,
     mut harms: Harms,
-    decrypted: Vec<String>,
+    other_harms: Vec<String>,
 ) -> Result<Vec<String>> {
     // The choice of snapshots has checked that the earlier images find their own data.
     if request.with_data {
         harms.forget_images();
     }
 
-    let harms = [harms.sentences(), decrypted].concat();
+    let harms = [harms.sentences(), other_harms].concat();
     let consent = Consent::given(request.accepts_harms || request.dry_run, &request.accepted_harms);
     admission::harms::check(&harms, consent)?;
     Ok(harms)
@@ -190,13 +252,23 @@ pub(super) fn obstacle(state: &State, release: &Release) -> Option<String> {
     })
 }
 
-fn members(state: &State, target: &Release, is_confined: bool) -> Result<Vec<Member>> {
+fn members(
+    state: &State,
+    target: &Release,
+    is_confined: bool,
+    keeps_variables: bool,
+) -> Result<Vec<Member>> {
     let mut current = current_members(state, target.stack());
     let has_same_owner = state.stack(target.stack()).is_some_and(|s| s.has_release(target));
     let mut members = Vec::new();
     for wanted in &target.members {
         let Some(spec) = &wanted.spec else { continue };
-        let admitted = admit_restored(state, target, spec);
+        let mut admitted = admit_restored(state, target, spec);
+        // A deployer must not get the values of a service that an admin keeps from them.
+        let holder = current.get(&wanted.name).filter(|member| member.is_owned || !is_confined);
+        if keeps_variables && let Some(spec) = holder.and_then(|member| member.spec.as_ref()) {
+            credentials::keep_current(state, spec, &mut admitted);
+        }
         let mut member = restored(state, target, wanted, admitted, current.remove(&wanted.name));
         // A job that does not run again stays hidden from the next owner of the stack's name.
         if !has_same_owner && member.state == MemberState::KeptJob {

@@ -341,6 +341,9 @@ pub(super) fn record(
     entropy: &mut dyn Entropy,
 ) -> Result<Recorded> {
     let mut review = Review::begin(&Draft::new(draft.state(), draft.state().time()));
+    if release.origin != Origin::Deploy {
+        review.note_rollback();
+    }
     for spec in wanted.members.iter().filter_map(|member| member.spec.as_ref()) {
         review.note_wanted(spec);
     }

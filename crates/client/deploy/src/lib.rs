@@ -49,6 +49,6 @@ pub use plan::{Options, Plan};
 pub use preserve::names_same_image;
 pub use remove::{remove, remove_in_order, services, stop_order};
 pub use report::{Report, Subject};
-pub use seeds::{Baseline, Fingerprint, has_edited_files};
+pub use seeds::{Baseline, Fingerprint, SourceVersions, has_edited_files};
 pub use take_over::TakeOver;
 pub use volumes::learn_volumes;

@@ -28,7 +28,7 @@ pub use self::follow::follow;
 pub use self::lease::{Lease, with_lease};
 pub use self::lines::Line;
 pub(crate) use self::revision::source_of;
-pub use self::revision::{checkout_of, checkout_of_choice, of as revision_of};
+pub use self::revision::{checkout_of, checkout_of_choice, of as revision_of, tracked_files};
 use crate::apply::needs_login;
 use crate::consent::OnHarm;
 use crate::plan::{Action, Plan, container};

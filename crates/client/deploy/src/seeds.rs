@@ -24,7 +24,7 @@ use types::seed::{self, FILE, OWNER_LABEL, Owner, PARTS_LABEL};
 use wire::api::{ContainerSpec, FileTarget, SecretReference, secret_reference};
 use wire::swarm::v1::volume_location::Status;
 
-pub use self::baseline::{Baseline, Fingerprint};
+pub use self::baseline::{Baseline, Fingerprint, SourceVersions};
 pub use self::edited::has_edited_files;
 pub(crate) use self::stored::{Upload, remove_unused};
 use crate::files::File;

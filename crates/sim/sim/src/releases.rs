@@ -2,6 +2,7 @@
 
 use access::Principal;
 use cluster_state::{Diff, Draft, State};
+use control::ControlError;
 use invariants::{Verdict, Violation};
 use releases::Caller;
 use types::container::{Mount, MountKind};
@@ -23,6 +24,9 @@ const STACK: &str = "shop";
 
 /// The number of kinds of deploy. The `how` of a step selects one.
 const VARIANTS: u64 = 6;
+
+/// The share of deploys that accept every harm, in ten thousand.
+const ACCEPTING_DEPLOYS: u64 = 7_500;
 
 /// The time for a migration, an update and its rollback to reach their deadlines one after another.
 const RELEASE_TIMEOUT: u64 = 4 * 3_700 * SEC;
@@ -78,7 +82,11 @@ fn specs(variant: u64, version: u64) -> Vec<ServiceSpec> {
     let mut web = spec("web", web_image, version);
     web.mode = ServiceMode::Replicated { replicas: 2 };
     web.options.depends_on = needs("migrate", DependencyCondition::Completed);
-    let mut all = vec![db, migrate, web, spec("worker", "stable", version)];
+    let mut worker = spec("worker", "stable", version);
+    if let Some(container) = worker.task.container_mut() {
+        container.env.push(format!("TOKEN={variant}"));
+    }
+    let mut all = vec![db, migrate, web, worker];
     all.extend((variant == 5).then(|| spec("extra", "crash", version)));
     all
 }
@@ -97,7 +105,7 @@ fn deploy(draft: &mut Draft, step: &Step, rng: &mut Rng) -> Edited {
         after: newest.unwrap_or(0),
         services: specs.iter().map(to_release).collect(),
         remove: vec![format!("{STACK}_extra")],
-        accepts_harms: true,
+        accepts_harms: rng.clone().chance(ACCEPTING_DEPLOYS),
         policy: Some(pb::ReleasePolicy {
             rolls_back: true,
             waits_for_health: true,
@@ -108,14 +116,26 @@ fn deploy(draft: &mut Draft, step: &Step, rng: &mut Rng) -> Edited {
     releases::start(draft, &request, &caller(), rng).map(drop)
 }
 
-fn roll_back(draft: &mut Draft, with_data: bool, rng: &mut Rng) -> Edited {
-    let request = pb::RollbackReleaseRequest {
-        stack: STACK.to_owned(),
-        with_data,
-        accepts_harms: true,
-        ..<_>::default()
+/// Rolls back as a user on a terminal does, who accepts only the harms of the preview.
+fn roll_back(draft: &mut Draft, with_data: bool, rng: &mut Rng, verdict: &mut Verdict) -> Edited {
+    let mut request =
+        pb::RollbackReleaseRequest { stack: STACK.to_owned(), with_data, ..<_>::default() };
+    let trial = |dry_run| {
+        let request = pb::RollbackReleaseRequest { dry_run, ..request.clone() };
+        let mut draft = Draft::new(draft.state(), draft.state().time());
+        releases::roll_back(&mut draft, &request, &caller(), &mut rng.clone())
     };
-    releases::roll_back(draft, &request, &caller(), rng).map(drop)
+    let preview = trial(true)?;
+    let needs_consent = matches!(trial(false), Err(ControlError::Harmful(_)));
+    let shows_harms = !preview.harms.is_empty();
+
+    request.accepted_harms = preview.harms;
+    request.previewed_checksum = preview.checksum;
+    let result = releases::roll_back(draft, &request, &caller(), rng).map(drop);
+    if needs_consent != shows_harms || result.is_err() {
+        *verdict = Err(Violation::new("D7", "a rollback is not the one that its preview shows"));
+    }
+    result
 }
 
 /// Returns whether a release is under way that must end. An update with the failure action
@@ -146,10 +166,12 @@ impl World {
     /// Deploys the stack, or rolls it back.
     pub(crate) fn release(&mut self, at: usize, step: &Step) {
         let mut rng = Rng::new(step.at);
+        let mut verdict = Ok(());
         self.edit(at, |draft| match step.act {
             Act::Deploy => deploy(draft, step, &mut rng),
-            act => roll_back(draft, act == Act::RollBackData, &mut rng),
+            act => roll_back(draft, act == Act::RollBackData, &mut rng, &mut verdict),
         });
+        self.record_verdict(verdict);
     }
 
     /// D4: every release ends.

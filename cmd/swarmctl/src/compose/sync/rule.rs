@@ -12,7 +12,8 @@ pub(super) enum Preference {
     Application,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// If the nodes of a volume need different steps for a file, the later one here counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step {
     /// The volume has the project's version.
     Nothing,
@@ -66,6 +67,11 @@ impl Step {
 
     pub(super) fn sends(self) -> bool {
         matches!(self, Self::Add | Self::Update | Self::Overwrite)
+    }
+
+    /// Whether the volume cannot get a version that differs from the one last sent.
+    pub(super) fn is_refused(self) -> bool {
+        matches!(self, Self::KeepDatabase | Self::Conflict)
     }
 
     /// The word before a file in the output.

@@ -13,10 +13,12 @@ use wire::api::task_spec::Runtime;
 use wire::api::{Mount, Service, Task};
 
 use super::databases::{is_sqlite_header, read_header};
+use super::replaced::{self, SavedFile};
 use crate::client::Client;
 use crate::compose::cp::remote::Container;
 use crate::compose::replicas;
 use crate::error::{CliError, Result};
+use crate::resolve::Named;
 
 /// The bit of a mode that is part of a [`Fingerprint`].
 const EXECUTABLE: u32 = 0o100;
@@ -27,10 +29,28 @@ pub(super) struct Existing {
     pub fingerprint: Fingerprint,
     /// Whether it is a SQLite database. The project may have only an empty file of that name.
     pub is_database: bool,
-    uid: u64,
-    gid: u64,
+    pub uid: u64,
+    pub gid: u64,
     /// The permissions, unless it is a link.
-    mode: Option<u32>,
+    pub mode: Option<u32>,
+}
+
+impl Existing {
+    /// Describes an entry of an archive. `link` is its target, if it is a link.
+    pub(super) fn of(header: &Header, link: &Path, mut content: impl Read) -> io::Result<Self> {
+        let beginning = read_header(&mut content)?;
+        let fingerprint = match header.entry_type() {
+            EntryType::Regular => {
+                Fingerprint::of_content(beginning.as_slice().chain(content), header.mode()?)?
+            }
+            EntryType::Symlink => Fingerprint::of_link(link),
+            _ => return Err(io::Error::other("it is not a file in the volume")),
+        };
+
+        let mode = header.entry_type().is_file().then_some(header.mode()? & 0o777);
+        let is_database = is_sqlite_header(&beginning);
+        Ok(Self { fingerprint, is_database, uid: header.uid()?, gid: header.gid()?, mode })
+    }
 }
 
 /// A file to send, and what it replaces.
@@ -42,7 +62,7 @@ pub(super) struct Outgoing<'a> {
 /// The volume on one node.
 pub(super) struct VolumeCopy<'a> {
     client: &'a Client,
-    service: &'a str,
+    service: String,
     task: Task,
     /// Where the container mounts the volume.
     target: PathBuf,
@@ -73,11 +93,20 @@ impl<'a> VolumeCopy<'a> {
     /// running one, but a service that fails because of its files must be reachable too.
     pub(super) async fn find_all(
         client: &'a Client,
-        services: &'a [(String, Service)],
+        stack: &str,
         volume: &str,
     ) -> Result<Vec<Self>> {
+        let prefix = format!("{stack}_");
+        let with_short_name = |service: Service| {
+            let name = service.name();
+            (name.strip_prefix(&prefix).unwrap_or(name).to_owned(), service)
+        };
+        let deployed = deploy::services(client, Some(stack)).await?;
+        let mut services: Vec<_> = deployed.into_iter().map(with_short_name).collect();
+        services.extend(deploy::one_offs(client, stack).await?);
+
         let mut found = Vec::new();
-        for (name, service) in services {
+        for (name, service) in &services {
             let is_whole =
                 |mount: &&Mount| root_of(mount, volume) == Some(Path::new(&mount.target));
             let Some(mount) = mounts(service).iter().find(is_whole) else {
@@ -94,7 +123,7 @@ impl<'a> VolumeCopy<'a> {
             let tasks = replicas::of(client, [service]).await?;
             found.extend(tasks.into_iter().filter(replicas::has_container).map(|task| Self {
                 client,
-                service: name,
+                service: name.clone(),
                 task,
                 target: target.to_owned(),
                 covered: covered.clone(),
@@ -112,7 +141,7 @@ impl<'a> VolumeCopy<'a> {
     }
 
     fn container(&self) -> Container<'_> {
-        Container::new(self.client, self.service, &self.task)
+        Container::new(self.client, &self.service, &self.task)
     }
 
     fn path_of(&self, relative: &Path) -> Result<String> {
@@ -134,7 +163,7 @@ impl<'a> VolumeCopy<'a> {
             return Ok(());
         }
 
-        let service = self.service;
+        let service = &self.service;
         Err(CliError::Failed(format!(
             "cannot reach the volume through the stopped container of {service}\nhint: start the \
              service, or keep a container running with `compose run -d --no-deps --entrypoint \
@@ -144,6 +173,24 @@ impl<'a> VolumeCopy<'a> {
 
     /// Reads a file or link, or returns `None` if the volume has nothing at its path.
     pub(super) async fn read(&self, relative: &Path) -> Result<Option<Existing>> {
+        self.read_with(relative, first_entry).await
+    }
+
+    /// Like [`Self::read`], but also returns the content.
+    pub(super) async fn save(&self, relative: &Path) -> Result<Option<SavedFile>> {
+        let read = |archive: File| {
+            let mut archive = tar::Archive::new(archive);
+            let entry = archive.entries()?.next().ok_or(io::ErrorKind::UnexpectedEof)??;
+            SavedFile::read(relative.to_owned(), entry)
+        };
+        self.read_with(relative, read).await
+    }
+
+    async fn read_with<T>(
+        &self,
+        relative: &Path,
+        read: impl FnOnce(File) -> io::Result<T>,
+    ) -> Result<Option<T>> {
         let path = self.path_of(relative)?;
         let mut archive = tempfile::tempfile()?;
         let output = tokio::fs::File::from_std(archive.try_clone()?);
@@ -152,8 +199,14 @@ impl<'a> VolumeCopy<'a> {
         }
 
         archive.rewind()?;
-        let unreadable = |why| CliError::Failed(format!("cannot compare {path}: {why}"));
-        first_entry(archive).map(Some).map_err(unreadable)
+        let unreadable = |why| CliError::Failed(format!("cannot use {path} of the volume: {why}"));
+        read(archive).map(Some).map_err(unreadable)
+    }
+
+    /// Writes files as the volume has had them.
+    pub(super) async fn restore(&self, files: &[&SavedFile]) -> Result<()> {
+        let archive = replaced::pack(files.iter().copied())?;
+        self.container().put(&self.target.to_string_lossy(), false, archive.as_slice()).await
     }
 
     /// Writes files, and creates the directories that they need.
@@ -192,20 +245,10 @@ impl<'a> VolumeCopy<'a> {
 
 fn first_entry(archive: impl Read) -> io::Result<Existing> {
     let mut archive = tar::Archive::new(archive);
-    let mut entry = archive.entries()?.next().ok_or(io::ErrorKind::UnexpectedEof)??;
+    let entry = archive.entries()?.next().ok_or(io::ErrorKind::UnexpectedEof)??;
     let header = entry.header().clone();
-    let beginning = read_header(&mut entry)?;
-
-    let fingerprint = match header.entry_type() {
-        EntryType::Regular => {
-            Fingerprint::of_content(beginning.as_slice().chain(entry), header.mode()?)?
-        }
-        EntryType::Symlink => Fingerprint::of_link(&entry.link_name()?.unwrap_or_default()),
-        _ => return Err(io::Error::other("it is not a file in the volume")),
-    };
-    let mode = header.entry_type().is_file().then_some(header.mode()? & 0o777);
-    let is_database = is_sqlite_header(&beginning);
-    Ok(Existing { fingerprint, is_database, uid: header.uid()?, gid: header.gid()?, mode })
+    let link = entry.link_name()?.unwrap_or_default().into_owned();
+    Existing::of(&header, &link, entry)
 }
 
 /// Packs the whole archive before any of it is sent, so that an unreadable file changes nothing.

@@ -25,7 +25,7 @@ impl Shop {
 
     /// Sends an update as Docker's clients do.
     fn update_by_label(&mut self, update: ServiceUpdate) -> Result<()> {
-        let acceptance = Acceptance::of(None, &update.spec);
+        let acceptance = Acceptance::of_label(&update.spec);
         let now = self.0.now;
         self.0.write(|draft, _| {
             let review = update.begin_review(draft);
@@ -86,6 +86,88 @@ fn a_rollback_of_a_service_without_data_needs_no_consent() {
 
     shop.finish();
     assert_eq!(shop.image("web"), "app:1");
+}
+
+fn web(image: &str, password: &str) -> [ServiceSpec; 1] {
+    let mut web = spec("web", image);
+    web.task.container_mut().unwrap().env = vec![format!("DB_PASSWORD={password}")];
+    [web]
+}
+
+/// Returns a shop whose second release has changed both the image and the password.
+fn rotated() -> Shop {
+    let mut shop = Shop::new();
+    shop.deploy(&web("app:1", "leaked"));
+    shop.deploy(&web("app:2", "rotated"));
+    shop
+}
+
+impl Shop {
+    fn password(&self) -> String {
+        self.service("web").unwrap().spec.task.container().unwrap().env.concat()
+    }
+
+    fn send_rollback(&mut self, request: pb::RollbackReleaseRequest) -> Result<()> {
+        let request = pb::RollbackReleaseRequest { stack: "shop".to_owned(), ..request };
+        let caller = Caller { name: "bob".to_owned(), principal: ADMIN };
+        self.edit(&ADMIN, |draft, entropy| roll_back(draft, &request, &caller, entropy)).map(drop)
+    }
+}
+
+#[test]
+fn no_kind_of_rollback_that_a_user_asks_for_brings_a_password_back_unasked() {
+    const RETURNS: &str = "service shop_web: variable DB_PASSWORD gets an earlier value";
+    let mut shop = rotated();
+
+    let preview = shop.try_roll_back(true).unwrap();
+    assert_eq!(preview.harms, [RETURNS]);
+    assert!(preview.returns_credentials && preview.services.len() == 1);
+
+    let of_release = shop.try_roll_back(false).unwrap_err();
+    let service = shop.service("web").unwrap();
+    let of_service = shop.update_by_label(ServiceUpdate::roll_back(&service)).unwrap_err();
+    for refused in [of_release, of_service] {
+        assert!(refused.to_string().starts_with(RETURNS), "{refused}");
+    }
+
+    let accepted_harms = preview.harms;
+    shop.send_rollback(pb::RollbackReleaseRequest { accepted_harms, ..<_>::default() }).unwrap();
+    shop.finish();
+    assert_eq!(shop.password(), "DB_PASSWORD=leaked");
+}
+
+#[test]
+fn a_rollback_that_keeps_the_variables_needs_no_consent() {
+    let mut shop = rotated();
+
+    shop.send_rollback(pb::RollbackReleaseRequest { keeps_variables: true, ..<_>::default() })
+        .unwrap();
+
+    assert_eq!(shop.finish().outcome, "deployed");
+    assert_eq!([shop.image("web"), shop.password()], ["app:1", "DB_PASSWORD=rotated"]);
+}
+
+#[test]
+fn a_deploy_and_its_automatic_rollback_change_a_password_without_consent() {
+    let mut shop = rotated();
+
+    shop.start_accepting(&web("broken", "third"), &[]).unwrap();
+
+    assert_eq!(shop.finish().outcome, "rolled back");
+    assert_eq!(shop.password(), "DB_PASSWORD=rotated");
+}
+
+#[test]
+fn a_rollback_fails_if_a_service_was_updated_after_its_preview() {
+    let mut shop = rotated();
+    let previewed_checksum = shop.try_roll_back(true).unwrap().checksum;
+    let request =
+        pb::RollbackReleaseRequest { previewed_checksum, accepts_harms: true, ..<_>::default() };
+
+    let [by_hand] = web("app:3", "rotated");
+    shop.update_by_label(ServiceUpdate::to(&shop.service("web").unwrap(), by_hand)).unwrap();
+
+    assert!(matches!(shop.send_rollback(request), Err(ControlError::Outdated(_))));
 }
 
 #[test]

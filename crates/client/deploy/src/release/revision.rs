@@ -1,7 +1,8 @@
 //! The checkout of a project, and its git revision.
 
+use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use image_archive::Hasher;
@@ -36,6 +37,12 @@ pub fn of(dir: &Path) -> String {
 /// Returns the subject and the author of that commit.
 pub(crate) fn commit_of(dir: &Path) -> Option<pb::CommitSummary> {
     pb::CommitSummary::of(&CommitSummary::from_log(&ask_git(dir, &CommitSummary::LOG_ARGUMENTS)))
+}
+
+/// Returns the files below `dir` that Git tracks, relative to it.
+pub fn tracked_files(dir: &Path) -> BTreeSet<PathBuf> {
+    let listed = ask_git(dir, &["ls-files", "-z", "--recurse-submodules"]);
+    listed.split_terminator('\0').map(PathBuf::from).collect()
 }
 
 /// Returns what `git` prints, or nothing if it fails.

@@ -81,6 +81,15 @@ fn hash_of_path(relative: &Path) -> Hash {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Baseline(BTreeMap<Hash, Fingerprint>);
 
+/// A source that has been read.
+#[derive(Debug, Clone)]
+pub struct SourceVersions {
+    /// Its files as they are now.
+    pub current: Baseline,
+    /// What its volume has been sent once the deploy has sent its edits.
+    pub sent: Baseline,
+}
+
 impl Baseline {
     /// Reads a source as it is now.
     pub(super) fn of_source(seed: &Seed) -> io::Result<Self> {

@@ -2,6 +2,7 @@
 
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
+use types::hash::fnv1a;
 use wire::swarm::v1 as pb;
 
 use super::word;
@@ -12,6 +13,9 @@ use crate::view::{Form, Page, path};
 
 const PAUSE_WARNING: &str = "A rollback pauses the Git source of the stack. No push is deployed, \
                              not even to a preview, until you resume it.";
+
+const KEEP_ADVICE: &str =
+    "To keep the current variables and secrets, run the command below with --keep-variables.";
 
 async fn roll_back(
     client: &Client,
@@ -24,11 +28,17 @@ async fn roll_back(
         number: fields.number("number")?,
         dry_run,
         accepted_harms,
+        previewed_checksum: fields.get("services").parse().unwrap_or_default(),
         // The manager records this only for a local console that has no user of the cluster.
         local_user: std::env::var("USER").unwrap_or_default(),
         ..pb::RollbackReleaseRequest::default()
     };
     call("roll back", client.releases().rollback(request)).await
+}
+
+/// Identifies the harms that a form shows. It is empty if there are none.
+fn checksum_of(harms: &[String]) -> String {
+    if harms.is_empty() { String::new() } else { fnv1a(&harms.join("\n")).to_string() }
 }
 
 /// Returns a sentence for each kind of change, such as `This updates web, worker. `.
@@ -64,10 +74,14 @@ pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
         before.push(releases::differences(head, &compared));
     }
 
+    let shown_harms = checksum_of(&preview.harms);
     let mut warnings = [planned.notes.as_slice(), &preview.warnings].concat();
     let unshown: Vec<_> =
         preview.harms.into_iter().filter(|harm| !warnings.contains(harm)).collect();
     warnings.extend(unshown);
+    if preview.returns_credentials {
+        warnings.push(KEEP_ADVICE.to_owned());
+    }
     if git_source(client, stack).await.is_ok_and(|source| source.status != "paused") {
         warnings.push(PAUSE_WARNING.to_owned());
     }
@@ -82,6 +96,8 @@ pub(super) async fn form(client: &Client, query: &Fields) -> Result<Page> {
             ("id", stack.to_owned()),
             ("number", number.to_string()),
             ("newest", newest.to_string()),
+            ("services", preview.checksum.to_string()),
+            ("harms", shown_harms),
         ],
         command: format!("swarmctl compose -p {} rollback {number}", word(stack, "STACK")),
         button: "Roll back",
@@ -103,12 +119,17 @@ pub(super) async fn perform(client: &Client, form: &Fields) -> Result<String> {
         )));
     }
 
-    // The form has shown the harms of this preview, because no release has begun since.
     let dry_run = true;
-    let shown = roll_back(client, form, dry_run, Vec::new()).await?.harms;
+    let harms = roll_back(client, form, dry_run, Vec::new()).await?.harms;
+    if !harms.is_empty() && checksum_of(&harms) != form.get("harms") {
+        return Err(CliError::Failed(format!(
+            "the form has not shown what this rollback would do now, so nothing was done: {}",
+            harms.join("; ")
+        )));
+    }
 
     let dry_run = false;
-    let answer = roll_back(client, form, dry_run, shown).await?;
+    let answer = roll_back(client, form, dry_run, harms).await?;
     match answer.release {
         Some(started) => Ok(releases::address("release", &started)),
         None => Err(CliError::Failed(answer.warnings.join("\n"))),

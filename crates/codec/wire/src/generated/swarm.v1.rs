@@ -8793,6 +8793,15 @@ pub struct RollbackReleaseRequest {
     /// The harms that the user has read and accepted.
     #[prost(string, repeated, tag = "2141")]
     pub accepted_harms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The services keep the values of the variables and secrets that they have now.
+    #[prost(bool, tag = "2200")]
+    pub keeps_variables: bool,
+    /// Whether the client restores the files that later deploys have replaced in volumes.
+    #[prost(bool, tag = "2201")]
+    pub restores_files: bool,
+    /// The checksum of a dry run, or 0. The call is aborted if a service has been changed since.
+    #[prost(fixed32, tag = "2202")]
+    pub previewed_checksum: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RollbackReleaseResponse {
@@ -8805,6 +8814,27 @@ pub struct RollbackReleaseResponse {
     /// What the rollback is refused for, unless the user accepts it.
     #[prost(string, repeated, tag = "2140")]
     pub harms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only in a dry run: the services that get another spec.
+    #[prost(message, repeated, tag = "2200")]
+    pub services: ::prost::alloc::vec::Vec<RolledBackService>,
+    /// Repeats the field of the request, which a leader of 0.7.0 ignores.
+    #[prost(bool, tag = "2201")]
+    pub keeps_variables: bool,
+    /// Identifies the versions of the services that the rollback begins with.
+    #[prost(fixed32, tag = "2202")]
+    pub checksum: u32,
+    /// Whether one of the harms is an earlier credential.
+    #[prost(bool, tag = "2203")]
+    pub returns_credentials: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RolledBackService {
+    #[prost(message, optional, tag = "1")]
+    pub current: ::core::option::Option<super::super::docker::swarmkit::v1::ServiceSpec>,
+    #[prost(message, optional, tag = "2")]
+    pub restored: ::core::option::Option<
+        super::super::docker::swarmkit::v1::ServiceSpec,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseLeaseRequest {
