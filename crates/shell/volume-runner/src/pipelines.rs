@@ -5,13 +5,16 @@
 //! commands that work, such as `ls | head -n 1`.
 //!
 //! So [`guard`] wraps each other part in a subshell that signals the main shell when it fails. No
-//! exit code inside the command changes, and neither does its output.
+//! exit code inside the command changes, and neither does its output. The quoted script of
+//! `sh -c` or `su -c` is guarded in the same way.
 
 mod scan;
 #[cfg(test)]
 mod tests;
 
-use self::scan::leading_parts;
+use std::ops::Range;
+
+use self::scan::{leading_parts, quoted_scripts};
 
 /// Defines what happens when a part ends. 141 is the code of a program that `SIGPIPE` has ended,
 /// because the next part had read enough. It is one line, so that errors keep their line numbers.
@@ -34,20 +37,32 @@ pub(crate) fn guard(command: &str) -> String {
     let Some(parts) = leading_parts(command) else {
         return format!("{PIPEFAIL}{command}");
     };
-    if parts.is_empty() {
-        return command.to_owned();
-    }
 
-    let mut insertions: Vec<_> =
-        parts.iter().flat_map(|part| [(part.start, BEFORE_PART), (part.end, AFTER_PART)]).collect();
+    let mut insertions = wrappers(&parts);
+    for script in quoted_scripts(command) {
+        // Each addition ends the quotes around the script, and has single quotes of its own.
+        let quote = &command[script.start - 1..script.start];
+        let parts = leading_parts(&command[script.clone()]).unwrap_or_default();
+        insertions.extend(wrappers(&parts).into_iter().map(|(position, text)| {
+            let escaped = text.replace('\'', r"'\''");
+            (script.start + position, format!("{quote}'{escaped}'{quote}"))
+        }));
+    }
     insertions.sort_by_key(|(position, _)| *position);
 
-    let mut script = PRELUDE.to_owned();
+    let mut script = String::new();
     let mut copied = 0;
     for (position, text) in insertions {
         script.push_str(&command[copied..position]);
-        script.push_str(text);
+        script.push_str(&text);
         copied = position;
     }
     script + &command[copied..]
+}
+
+/// Returns the texts that guard these parts of a script, each with its position.
+fn wrappers(parts: &[Range<usize>]) -> Vec<(usize, String)> {
+    let prelude = (!parts.is_empty()).then_some((0, PRELUDE));
+    let around = parts.iter().flat_map(|part| [(part.start, BEFORE_PART), (part.end, AFTER_PART)]);
+    prelude.into_iter().chain(around).map(|(position, text)| (position, text.to_owned())).collect()
 }

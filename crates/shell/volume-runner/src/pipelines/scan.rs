@@ -14,10 +14,20 @@ const DEPTH_MAX: usize = 32;
 /// It leaves out the pipelines that are expected to fail: those in the condition of a loop, and
 /// those before `|| true` or `|| :`. Text in quotes and substitutions is not searched.
 pub(super) fn leading_parts(command: &str) -> Option<Vec<Range<usize>>> {
+    scan(command).map(|scanner| scanner.parts)
+}
+
+/// Returns where the quoted scripts are that a command gives to another shell, as in `sh -c '…'`.
+/// The ranges leave the quotes out. A script with escapes or further quotes of its kind is left out.
+pub(super) fn quoted_scripts(command: &str) -> Vec<Range<usize>> {
+    scan(command).map(|scanner| scanner.scripts).unwrap_or_default()
+}
+
+fn scan(command: &str) -> Option<Scanner<'_>> {
     let mut scanner = Scanner::new(command.as_bytes(), 0, 0);
     scanner.read_commands()?;
     let is_complete = scanner.position >= command.len() && scanner.outer.is_empty();
-    is_complete.then_some(scanner.parts)
+    is_complete.then_some(scanner)
 }
 
 /// What a list of commands lies in.
@@ -53,12 +63,22 @@ struct Scanner<'a> {
     /// The delimiters of the here-documents that begin on the next line.
     delimiters: Vec<Vec<u8>>,
     parts: Vec<Range<usize>>,
+    scripts: Vec<Range<usize>>,
 }
 
 impl<'a> Scanner<'a> {
     fn new(text: &'a [u8], position: usize, depth: usize) -> Self {
         let list = List::default();
-        Self { text, position, depth, list, outer: vec![], delimiters: vec![], parts: vec![] }
+        Self {
+            text,
+            position,
+            depth,
+            list,
+            outer: vec![],
+            delimiters: vec![],
+            parts: vec![],
+            scripts: vec![],
+        }
     }
 
     fn rest(&self) -> &'a [u8] {
@@ -209,6 +229,13 @@ impl<'a> Scanner<'a> {
             return if word == b"esac" { self.close() } else { Some(()) };
         }
 
+        if let Some(command_start) = self.list.command_start
+            && is_quoted_plainly(word)
+            && expects_script(&self.text[command_start..start])
+        {
+            self.scripts.push(start + 1..self.position - 1);
+        }
+
         // These may also follow a compound command directly, as in `if (true) then`.
         let follows_compound = matches!(self.text[..start].trim_ascii_end(), [.., b')' | b'}'])
             && self.list.command_start.is_some_and(|at| matches!(self.text[at], b'(' | b'{'));
@@ -300,6 +327,34 @@ impl<'a> Scanner<'a> {
         self.position = inner.position + 1;
         inner.rest().starts_with(b")").then_some(())
     }
+}
+
+/// Whether a word is one quoted string, whose text reaches the program as it is written or with its
+/// variables expanded.
+fn is_quoted_plainly(word: &[u8]) -> bool {
+    match word {
+        [b'\'', text @ .., b'\''] => !text.contains(&b'\''),
+        [b'"', text @ .., b'"'] => !text.iter().any(|byte| b"\"\\".contains(byte)),
+        _ => false,
+    }
+}
+
+/// Whether the next word after these is a script for a shell. Other programs have `-c` too.
+fn expects_script(words: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(words);
+    let names: Vec<_> =
+        text.split_whitespace().filter_map(|word| word.rsplit('/').next()).collect();
+    let Some((option, before)) = names.split_last() else {
+        return false;
+    };
+
+    let program = before.iter().rfind(|name| !name.starts_with('-'));
+    let is_shell = program.is_some_and(|name| ["sh", "ash", "bash", "dash"].contains(name));
+    let is_su = before.first() == Some(&"su");
+    option.starts_with('-')
+        && !option.starts_with("--")
+        && option.ends_with('c')
+        && (is_shell || is_su)
 }
 
 fn ends_word(byte: u8) -> bool {

@@ -40,6 +40,8 @@ fn a_failure_in_any_part_of_a_pipeline_fails_the_command() {
         "cat - missing <<'END' | gzip\nit's a | b\nEND",
         "# it's a dump\ncat \"$(echo ')' | cat)\" | gzip",
         "sh -c 'kill -9 $$' | gzip",
+        "sh -c 'cat missing | gzip'",
+        "env A=1 /bin/sh -ec \"cat '$PWD/missing' | gzip\" | cat",
     ] {
         assert!(leading_parts(command).is_some(), "{command}");
         for (shell, output) in run(&guard(command)) {
@@ -76,6 +78,9 @@ fn a_command_that_works_prints_the_same() {
         "trap 'echo bye' EXIT; { trap 'echo inner' EXIT; echo rows; } | cat",
         "echo rows \\\n  | cat & wait",
         "false || echo rows",
+        "sh -c 'echo \"$0\" | cat' rows | cat",
+        "word=rows; sh -c \"yes '$word' | head -n 1\"",
+        "echo psql -c 'select 1 | 2'",
     ] {
         assert!(leading_parts(command).is_some(), "{command}");
         for ((shell, plain), (_, guarded)) in run(command).into_iter().zip(run(&guard(command))) {
