@@ -55,6 +55,8 @@ pub struct PlacementRequest {
     pub image_affinities: Vec<Affinity>,
     /// The host paths that it mounts.
     pub paths: Vec<String>,
+    /// The lines of [`standalone::WRITES_LABEL`].
+    writes: Vec<String>,
     labels: Labels,
     spec: ServiceSpec,
     /// Descriptions of all requirements, for the error if no node fits.
@@ -85,6 +87,7 @@ impl PlacementRequest {
             engine_networks: Vec::new(),
             image_affinities: Vec::new(),
             paths: Vec::new(),
+            writes: Vec::new(),
             labels: json.get("Labels")?,
             spec: ServiceSpec::default(),
             requirements: Vec::new(),
@@ -153,6 +156,9 @@ impl PlacementRequest {
         let strategy = self.labels.get_key_value(STRATEGY_LABEL);
         let options = &mut spec.annotations.get_or_insert_default().labels;
         options.extend(strategy.map(|(key, value)| (key.clone(), value.clone())));
+        if !self.writes.is_empty() {
+            options.insert(standalone::WRITES_LABEL.to_owned(), self.writes.join("\n"));
+        }
         let replaces = self.predecessor(state).map(|task| task.id.to_string());
         pb::PlaceContainerRequest {
             name: self.name.clone(),

@@ -11,6 +11,10 @@ pub const KIND: &str = "standalone";
 /// Classic Swarm's container label for the task ID.
 pub const LABEL: &str = "com.docker.swarm.id";
 
+/// A label in the spec of such a task: one line `SOURCE:TARGET` for each volume and host path that
+/// the container can write to. An anonymous volume has an empty source.
+pub const WRITES_LABEL: &str = "swarmctl.standalone.writes";
+
 /// The payload type of the runtime.
 const PAYLOAD: &str = "image";
 

@@ -9,7 +9,7 @@ use types::backup::{EXCLUDE_LABEL, label};
 use types::container::Mount;
 use types::level::DEFAULT_BACKUPS;
 use types::one_off::OneOff;
-use types::{ServiceSpec, Target, host_path};
+use types::{Labels, ServiceSpec, Target, host_path};
 
 use crate::ImageData;
 use crate::continuity::{holds_data, node_path};
@@ -57,7 +57,12 @@ pub fn are_wanted_for_image(data: &ImageData<'_>) -> bool {
 
 /// Whether a service excludes a path in its container.
 pub fn is_excluded(spec: &ServiceSpec, path: &str) -> bool {
-    let list = spec.annotations.labels.get(EXCLUDE_LABEL).map_or("", String::as_str);
+    is_excluded_by(&spec.annotations.labels, path)
+}
+
+/// Whether the labels of a service or a standalone container exclude a path in the container.
+pub fn is_excluded_by(labels: &Labels, path: &str) -> bool {
+    let list = labels.get(EXCLUDE_LABEL).map_or("", String::as_str);
     let mut excluded = list.split(',').map(str::trim).filter(|entry| entry.starts_with('/'));
     excluded.any(|outer| host_path::contains(outer, path))
 }

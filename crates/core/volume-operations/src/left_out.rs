@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_state::State;
+use cluster_state::{Record, State};
 use types::container::{Mount, MountKind};
-use types::{Claim, Service, host_path, image_volume};
-use volume_claims::continuity::{node_path, written_mounts};
+use types::{Claim, Service, ServiceMode, Task, host_path, image_volume, standalone};
+use volume_claims::continuity::{mounts_of, node_path, written_mounts};
 use volume_claims::{ImageData, default_backups, named_volumes};
 
 use crate::defaults::services;
@@ -15,7 +15,7 @@ use crate::schedule::{UNCLAIMED, tasks_of};
 const PIN_PATH: &str = "deploy it with `swarmctl` from a compose file that gives it x-copies: one";
 const USE_REPLICAS: &str = "use a replicated service";
 
-/// Data that a service writes, and that gets no backup.
+/// Data that a service or a container writes, and that gets no backup.
 struct Gap {
     /// The name under which the data would be backed up.
     volume: String,
@@ -41,11 +41,23 @@ pub(crate) fn statuses(view: &State, known: &[BackupStatus]) -> Vec<BackupStatus
 
     let mut statuses = BTreeMap::new();
     for service in services(view) {
+        let owner = format!("service {}", service.spec.annotations.name);
         let of_image = image_gaps(view, service).into_iter().chain(unnamed_gaps(view, service));
-        for gap in mount_gaps(view, service).into_iter().chain(of_image) {
+        let of_mounts = mount_gaps(view, service).into_iter().chain(anonymous_gaps(service));
+        for gap in of_mounts.chain(of_image) {
             if !settled.contains(gap.volume.as_str()) {
                 let entry = statuses.entry(gap.volume.clone());
-                entry.or_insert_with(|| status(gap, service, target.name()));
+                entry.or_insert_with(|| status(gap, &owner, target.name()));
+            }
+        }
+    }
+
+    for task in view.tasks().iter().filter(|task| task.is_standalone() && task.is_runnable()) {
+        let owner = format!("container {}", task.name());
+        for gap in standalone_gaps(task) {
+            if !settled.contains(gap.volume.as_str()) {
+                let entry = statuses.entry(gap.volume.clone());
+                entry.or_insert_with(|| status(gap, &owner, target.name()));
             }
         }
     }
@@ -89,6 +101,63 @@ fn mount_gap(service: &Service, mount: &Mount) -> Gap {
     Gap { volume, path: mount.target.clone(), cause, remedy }
 }
 
+/// Returns the anonymous volumes of a service that get no name, and therefore no claim. A job starts
+/// with empty ones by design.
+fn anonymous_gaps(service: &Service) -> Vec<Gap> {
+    let spec = &*service.spec;
+    let is_declined = spec
+        .task
+        .container()
+        .is_some_and(|container| container.labels.contains_key(image_volume::LABEL));
+    if spec.mode != ServiceMode::Global || is_declined {
+        return Vec::new();
+    }
+
+    let is_lasting = |mount: &&Mount| {
+        mount.is_writable_anonymous_volume()
+            && !host_path::is_disposable(&mount.target)
+            && !default_backups::declines(mount)
+            && !default_backups::is_excluded(spec, &mount.target)
+    };
+    let gap = |mount: &Mount| Gap {
+        volume: image_volume::name(&spec.annotations.name, 0, &mount.target),
+        path: mount.target.clone(),
+        cause: "it is an anonymous volume of a global service",
+        remedy: USE_REPLICAS,
+    };
+    mounts_of(spec).iter().filter(is_lasting).map(gap).collect()
+}
+
+/// Returns the volumes and host paths that a standalone container can write to.
+fn standalone_gaps(task: &Task) -> Vec<Gap> {
+    let writes = task.service_annotations().labels.get(standalone::WRITES_LABEL);
+    let gap = |line: &str| {
+        let (source, path) = line.split_once(':')?;
+        let is_host_path = source.starts_with('/');
+        let is_excluded =
+            task.labels().is_some_and(|labels| default_backups::is_excluded_by(labels, path));
+        if is_excluded
+            || host_path::is_disposable(path)
+            || (is_host_path && host_path::is_system(source))
+        {
+            return None;
+        }
+
+        let volume = match source {
+            "" => format!("{}:{path}", task.name()),
+            _ if is_host_path => host_path::volume_name(source),
+            _ => source.to_owned(),
+        };
+        Some(Gap {
+            volume,
+            path: path.to_owned(),
+            cause: "it is a standalone container",
+            remedy: "run it as a service",
+        })
+    };
+    writes.into_iter().flat_map(|lines| lines.lines()).filter_map(gap).collect()
+}
+
 /// Returns the volumes with files that only the image of a global service declares.
 fn image_gaps(view: &State, service: &Service) -> Vec<Gap> {
     let spec = &*service.spec;
@@ -125,15 +194,10 @@ fn unnamed_gaps(view: &State, service: &Service) -> Vec<Gap> {
     view.claims_with_prefix(&prefix).filter_map(|claim| gap(claim)).collect()
 }
 
-fn status(
-    Gap { volume, path, cause, remedy }: Gap,
-    service: &Service,
-    target: &str,
-) -> BackupStatus {
-    let name = &service.spec.annotations.name;
+fn status(Gap { volume, path, cause, remedy }: Gap, owner: &str, target: &str) -> BackupStatus {
     let message = format!(
-        "the backups leave out {path} of service {name}, because {cause}\nhint: {remedy}; if it \
-         needs no backup, give the mount x-backup: false, or add the path to the service's \
+        "the backups leave out {path} of {owner}, because {cause}\nhint: {remedy}; if it \
+         needs no backup, give the mount x-backup: false, or add the path to the \
          label {}",
         types::backup::EXCLUDE_LABEL
     );

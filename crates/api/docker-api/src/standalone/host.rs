@@ -27,12 +27,22 @@ impl FromJson for Binding {
     }
 }
 
-/// Type and source of a mount.
-struct Mount(String, String);
+/// An entry of `Mounts` or `Binds`.
+struct Mount {
+    kind: String,
+    source: String,
+    target: String,
+    is_read_only: bool,
+}
 
 impl FromJson for Mount {
     fn from_json(json: &Json<'_>) -> Result<Self> {
-        Ok(Self(json.get("Type")?, json.get("Source")?))
+        Ok(Self {
+            kind: json.get("Type")?,
+            source: json.get("Source")?,
+            target: json.get("Target")?,
+            is_read_only: json.get("ReadOnly")?,
+        })
     }
 }
 
@@ -41,6 +51,8 @@ pub(super) fn read(placement: &mut PlacementRequest, container: &Json<'_>) -> Re
     read_ports(placement, container, &host)?;
     read_reservations(placement, &host)?;
     read_mounts(placement, &host)?;
+    let anonymous = container.field("Volumes")?;
+    placement.writes.extend(anonymous.keys().map(|target| format!(":{target}")));
     read_neighbours(placement, &host)
 }
 
@@ -105,19 +117,29 @@ fn read_reservations(placement: &mut PlacementRequest, host: &Json<'_>) -> Resul
 
 fn read_mounts(placement: &mut PlacementRequest, host: &Json<'_>) -> Result<()> {
     let bind = |text: &String| {
-        let (source, _) = text.split_once(':')?;
+        let (source, rest) = text.split_once(':')?;
+        let (target, options) = rest.split_once(':').unwrap_or((rest, ""));
         let kind = if source.starts_with('/') { "bind" } else { "volume" };
-        Some(Mount(kind.to_owned(), source.to_owned()))
+        Some(Mount {
+            kind: kind.to_owned(),
+            source: source.to_owned(),
+            target: target.to_owned(),
+            is_read_only: options.split(',').any(|option| option == "ro"),
+        })
     };
     let binds: Vec<String> = host.get("Binds")?;
     let mounts: Vec<Mount> = host.get("Mounts")?;
 
-    for Mount(kind, source) in binds.iter().filter_map(bind).chain(mounts) {
+    for Mount { kind, source, target, is_read_only } in binds.iter().filter_map(bind).chain(mounts)
+    {
         let list = match kind.as_str() {
             "bind" => &mut placement.paths,
             "volume" => &mut placement.volumes,
             _ => continue,
         };
+        if !is_read_only {
+            placement.writes.push(format!("{source}:{target}"));
+        }
         if !source.is_empty() {
             list.push(source);
         }

@@ -195,6 +195,7 @@ fn data_that_cannot_be_backed_up_is_a_problem_until_it_is_excluded() {
     for (spec, cause) in [
         (global(with(mounts::volume("files", &[]))), "a global service"),
         (with(mounts::bind("/srv/files")), "a plain bind mount"),
+        (global(with(mounts::volume("", &[]))), "an anonymous volume"),
         (with(unpinned), "volume is not pinned"),
         (with(mounts::volume("files-{{.Node.ID}}", &[])), "volume is not pinned"),
     ] {
@@ -210,6 +211,23 @@ fn data_that_cannot_be_backed_up_is_a_problem_until_it_is_excluded() {
         let mut world = World::new(&[], false);
         world.add_service(spec.with_label(EXCLUDE_LABEL, "/other, /files/"));
         assert!(world.problems().is_empty());
+    }
+}
+
+#[test]
+fn the_data_of_a_standalone_container_is_a_problem_until_it_is_excluded() {
+    for (excluded, expected) in [("", 3), ("/db,/files", 1), ("/", 0)] {
+        let writes = "rows:/db\n/srv/files:/files\n:/own\n:/tmp\n/var/run/docker.sock:/socket";
+        let mut spec = specs::service("").with_label(types::standalone::WRITES_LABEL, writes);
+        spec.task.runtime = types::standalone::runtime("db");
+        let mut annotations = types::Annotations::named("db");
+        annotations.labels.insert(EXCLUDE_LABEL.to_owned(), excluded.to_owned());
+        let mut task = types::Task::new(types::TaskId::MAX, spec);
+        task.annotations = Some(Box::new(annotations));
+
+        let mut world = World::new(&[], false);
+        world.create(task);
+        assert_eq!(world.problems().len(), expected, "{excluded}");
     }
 }
 
