@@ -19,7 +19,7 @@ pub mod removal;
 pub mod replication;
 pub mod setbacks;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::{Action, Draft, Key, Kind, State};
@@ -34,6 +34,7 @@ pub use self::copies::path_problems;
 pub(crate) use self::groups::first_nodes;
 pub use self::list::list;
 use self::list::{Users, short_name};
+pub use self::problems::dropped_data;
 pub(crate) use self::problems::hint;
 use crate::crud;
 use crate::error::ControlError;
@@ -63,9 +64,44 @@ pub fn network_mounts(state: &State) -> Vec<String> {
     mounts.into_iter().cloned().collect()
 }
 
+/// Returns what a node has said about each wanted path. The first report of a session says nothing,
+/// so earlier answers stay.
+fn path_answers(
+    state: &State,
+    node: NodeId,
+    found: &[String],
+    missing: &[String],
+) -> BTreeMap<String, bool> {
+    let stored = state.inventories().get(node).into_iter().flat_map(|stored| &stored.paths);
+    let mut answers: BTreeMap<_, _> = stored.map(|(path, has_files)| (path, *has_files)).collect();
+    answers.extend(missing.iter().map(|path| (path, false)));
+    answers.extend(found.iter().map(|path| (path, true)));
+
+    let wanted = volume_claims::wanted_paths(state, node);
+    answers.retain(|path, _| wanted.contains(path.as_str()));
+    answers.into_iter().map(|(path, has_files)| (path.clone(), has_files)).collect()
+}
+
+/// Records the files of image volumes that counted as empty when their tasks left the node.
+fn record_late_writes(
+    draft: &mut Draft,
+    node: NodeId,
+    request: &pb::ReportVolumesRequest,
+) -> Result<()> {
+    let state = draft.state();
+    let were_empty = state.inventories().get(node).into_iter().flat_map(|stored| &stored.empty);
+    let claims: Vec<_> = were_empty
+        .filter(|volume| !request.empty.contains(volume) && request.local.contains(volume))
+        .filter_map(|volume| volume_claims::with_late_writes(state, volume, node))
+        .collect();
+
+    claims.into_iter().try_for_each(|claim| crud::run(draft, Action::Update(claim.into())))
+}
+
 /// Replaces the inventory of a node, unless it is unchanged.
 pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest) -> Result<()> {
     backup::report_outgrown(draft, node, &request.outgrown_backups)?;
+    record_late_writes(draft, node, &request)?;
     let state = draft.state();
 
     let names = request.local.iter().chain(&request.shared);
@@ -93,12 +129,6 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         .filter(|path| is_storable && path.len() <= VOLUME_NAME_BYTES_MAX)
         .take(INVENTORY_NAMES_MAX)
         .collect();
-    let found = request.found_paths.into_iter().map(|path| (path, true));
-    let missing = request.missing_paths.into_iter().map(|path| (path, false));
-    let paths = (found.chain(missing))
-        .filter(|(path, _)| is_storable && path.len() <= VOLUME_NAME_BYTES_MAX)
-        .take(INVENTORY_NAMES_MAX)
-        .collect();
 
     let stored = state.inventories().get(node);
     let inventory = Inventory {
@@ -108,7 +138,7 @@ pub fn report(draft: &mut Draft, node: NodeId, request: pb::ReportVolumesRequest
         empty,
         unnamed,
         network_mounts,
-        paths,
+        paths: path_answers(state, node, &request.found_paths, &request.missing_paths),
         shared: request.shared.into_iter().collect(),
         is_disk_full: request.disk_full,
         generations: generations::from_report(

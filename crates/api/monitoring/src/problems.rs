@@ -330,7 +330,8 @@ fn of_data(state: &State, now: Timestamp) -> Vec<Problem> {
         }));
     }
 
-    for (service, found) in control::volume::path_problems(state) {
+    let of_paths = control::volume::path_problems(state);
+    for (service, found) in of_paths.into_iter().chain(control::volume::dropped_data(state)) {
         let kind = format!("volume-{}", found.kind);
         problems.push(Problem {
             hint: found.hint,

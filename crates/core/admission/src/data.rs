@@ -178,8 +178,11 @@ pub(super) fn image_volumes(state: &State, spec: Option<&ServiceSpec>) -> Vec<Im
             continue;
         };
         // An anonymous volume of the file continues under the name of the image's volume.
-        let hides_it =
-            |mount: &Mount| name.is_at(&mount.target) && !mount.source.starts_with(&prefix);
+        let hides_it = |mount: &Mount| {
+            name.is_at(&mount.target)
+                && !mount.source.starts_with(&prefix)
+                && !mount.is_writable_anonymous_volume()
+        };
         if !mounts_of(spec).iter().any(hides_it) {
             let target = name.target().unwrap_or_else(|| "a path of the image".to_owned());
             volumes.push(ImageVolume { name: claim.volume.clone(), target });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_state::{Action, Change, Draft, State, Step, StepError};
 use leadership::stages::{self, Stage, StageKind};
 use types::entropy::SeededEntropy;
-use types::{Entropy, Task, TaskId, TaskState, TaskStatus, Timestamp};
+use types::{Entropy, Inventory, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
 /// The stages whose work does not follow from the change, or needs reports on the nodes' disks.
 const SKIPPED: [StageKind; 4] = [
@@ -50,6 +50,8 @@ pub(crate) struct Run {
     changed: BTreeSet<TaskId>,
     entropy: Box<dyn Entropy>,
     now: Timestamp,
+    /// Whether a service may have a host path about which the nodes have not answered.
+    may_have_new_paths: bool,
 }
 
 impl Run {
@@ -59,7 +61,14 @@ impl Run {
         stages.retain(|stage| !SKIPPED.contains(&stage.kind()));
 
         let unsettled = state.tasks().iter().filter(|t| next_state(t).is_some());
-        Self { changed: unsettled.map(|task| task.id).collect(), entropy, stages, state, now }
+        Self {
+            changed: unsettled.map(|task| task.id).collect(),
+            entropy,
+            stages,
+            state,
+            now,
+            may_have_new_paths: true,
+        }
     }
 
     pub(crate) fn state(&self) -> &State {
@@ -78,6 +87,7 @@ impl Run {
     pub(crate) fn write(&mut self, action: Action) -> Result<(), StepError> {
         let mut draft = Draft::new(&self.state, self.now);
         draft.add(Step::unguarded(action))?;
+        self.may_have_new_paths = true;
         self.commit(draft);
         Ok(())
     }
@@ -94,6 +104,10 @@ impl Run {
     /// if the budget is used up.
     pub(crate) fn pass(&mut self, budget: &mut Budget) -> Option<bool> {
         let version = self.state.version();
+        if std::mem::take(&mut self.may_have_new_paths) {
+            self.apply(self.path_reports(), budget)?;
+        }
+
         let mut has_more = false;
         for index in 0..self.stages.len() {
             let plan = self.stages[index].plan(&self.state, self.now, &mut *self.entropy);
@@ -104,6 +118,21 @@ impl Run {
         let reports = self.node_reports();
         self.apply(reports, budget)?;
         Some(has_more || self.state.version() != version)
+    }
+
+    /// Answers for the nodes that they lack each new host path, which leaves a task every node.
+    fn path_reports(&self) -> Vec<Step> {
+        let mut reports = Vec::new();
+        for stored in self.state.inventories().iter() {
+            let mut wanted = volume_claims::wanted_paths(&self.state, stored.id);
+            wanted.retain(|path| !stored.paths.contains_key(*path));
+            if !wanted.is_empty() {
+                let mut inventory = Inventory::clone(stored);
+                inventory.paths.extend(wanted.into_iter().map(|path| (path.to_owned(), false)));
+                reports.push(Step::unguarded(Action::Update(inventory.into())));
+            }
+        }
+        reports
     }
 
     /// Returns what the nodes that are up report about the tasks that have changed.

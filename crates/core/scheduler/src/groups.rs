@@ -112,9 +112,23 @@ pub(crate) fn restrict(
 ) -> Result<(), VolumeConflict> {
     let others = group.members().filter(|member| member.service_id != task.service_id);
     let members: Vec<_> = others.chain([task]).map(Member::new).collect();
-    let common = common_nodes(view, &members);
+    let mut common = common_nodes(view, &members);
     if let Some(home) = group.home(view, &|node| common.contains(&node))? {
         return binding.require(&home.volume, home.nodes);
+    }
+
+    // A member whose host path is on none of these nodes waits alone.
+    for member in &members {
+        let paths = match volume_claims::path_nodes(view, member.task) {
+            // The writer that the member waits for may be this task.
+            Err(VolumeConflict::UnknownPath { node: None, .. }) => continue,
+            paths => paths?,
+        };
+        for path in paths {
+            if !path.nodes.is_disjoint(&common) {
+                common.retain(|node| path.nodes.contains(node));
+            }
+        }
     }
 
     if let Some((volume, _)) = group.claims.first() {

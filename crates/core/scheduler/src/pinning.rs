@@ -26,10 +26,14 @@ pub fn binding(view: &State, task: &Task) -> Result<Binding, VolumeConflict> {
     } else if let Some(group) = Group::of_owner(view, task) {
         // A member that can run nowhere waits alone, and does not keep its owner from running.
         let mut narrowed = binding.clone();
-        if crate::groups::restrict(view, task, &group, &mut narrowed).is_ok()
-            && narrowed.common.as_ref().is_none_or(|nodes| !nodes.is_empty())
-        {
-            binding = narrowed;
+        match crate::groups::restrict(view, task, &group, &mut narrowed) {
+            Ok(()) if narrowed.common.as_ref().is_none_or(|nodes| !nodes.is_empty()) => {
+                binding = narrowed;
+            }
+            Err(unknown @ VolumeConflict::UnknownPath { node: Some(_), .. }) => {
+                return Err(unknown);
+            }
+            _ => {}
         }
     }
 

@@ -219,6 +219,7 @@ fn skip_reason(view: &State, service: &Service) -> Option<SkipReason> {
         return Some(SkipReason::Members);
     }
     if volume_claims::follows_data(&service.spec)
+        || volume_claims::selecting_paths(&service.spec).next().is_some()
         || volume_claims::has_image_volumes(view, &service.spec)
     {
         return Some(SkipReason::Volumes);

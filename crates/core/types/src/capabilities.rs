@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     /// The entries that releases have stored and sent. Never change one.
-    const RELEASED: [(Capability, &str, &str); 21] = [
+    const RELEASED: [(Capability, &str, &str); 22] = [
         (Capability::OverlayNetworks, "Network", "swarmd"),
         (Capability::Encryption, "Network", "swarmd-wireguard"),
         (Capability::InterfaceSysctls, "Network", "swarmd-interface-sysctls"),

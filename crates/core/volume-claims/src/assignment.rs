@@ -4,8 +4,9 @@ use cluster_state::{Action, Guard, State, Step};
 use types::data_history::DataHistory;
 use types::{Claim, ClaimId, Entropy, NodeId, Task};
 
+use crate::copies::FIRST_COPY;
 use crate::generations::{Data, next_generation};
-use crate::image::has_lasting_files;
+use crate::image::{has_lasting_files, is_disposable};
 use crate::mounts::{VolumeUse, uses};
 
 /// The maximum length of `Claim::left_on`, the nodes on which a claim left data when it moved. The
@@ -90,6 +91,23 @@ fn after_assignment(
         history: DataHistory::default(),
         ..next
     }
+}
+
+/// Returns the claim of an image volume with a record of the files that `node` has reported after
+/// the claim had left it, unless they need none.
+pub fn with_late_writes(view: &State, volume: &str, node: NodeId) -> Option<Claim> {
+    let mut claim = Claim::clone(view.claim(volume, FIRST_COPY)?);
+    let is_new = claim.node != node && !claim.left_on.contains(&node);
+    // A move, a restore and a standby also fill a volume away from its claim.
+    let is_copied =
+        view.operation_holding(volume).is_some() || view.replication_group_of(volume).is_some();
+    if !is_new || is_copied || is_disposable(volume) || claim.left_on.len() >= LEFT_ON_MAX {
+        return None;
+    }
+
+    claim.left_on.push(node);
+    claim.pinned = true;
+    Some(claim)
 }
 
 /// Whether a task of another service continues to use the claimed copy.

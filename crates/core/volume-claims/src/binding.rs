@@ -11,9 +11,10 @@ use cluster_state::State;
 use types::claim::FIRST_NODE_LABEL;
 use types::{NodeId, Task};
 
-use crate::member_copies;
 use crate::mounts::{VolumeUse, uses};
+use crate::path_nodes::{last_node_with, path_nodes};
 use crate::unpinned::{earlier_writers, last_node};
+use crate::{member_copies, stock_engines};
 
 /// The nodes that a task's volumes require or prefer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,14 +24,14 @@ pub struct Binding {
     /// The nodes that the task returns to while they are available, best first.
     pub preferred: Vec<NodeId>,
     /// The nodes that can also run the services that must follow the task to its new volumes, or
-    /// `None` if there are no such services. Never empty.
+    /// that can keep the volumes of its image. `None` if all nodes can. Never empty.
     pub common: Option<BTreeSet<NodeId>>,
 }
 
 /// The nodes that have a volume which a task must not start without.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequiredNodes {
-    /// The volume that restricts the task most.
+    /// The volume that restricts the task most, or the absolute path of a host path without a claim.
     pub volume: String,
     /// The nodes that have the volume. Never empty.
     pub nodes: BTreeSet<NodeId>,
@@ -49,6 +50,13 @@ pub enum VolumeConflict {
     NoCommonNode(String),
     /// A restore or move holds this volume. Unlike the other conflicts, this needs no operator.
     Held(String),
+    /// It is not known yet which nodes have this host path. This needs no operator either.
+    UnknownPath {
+        /// The path on the nodes.
+        path: String,
+        /// A node that has yet to answer, or `None` if the path's writer has no node yet.
+        node: Option<NodeId>,
+    },
     /// This replicated volume is not ready for tasks.
     Replicating(String),
     /// Every available node has another member of this set, or the data of one.
@@ -75,6 +83,7 @@ impl VolumeConflict {
             Self::NotFound(volume) | Self::Held(volume) | Self::SharedCopy { volume, .. } => volume,
             Self::NoCommonNode(volume) | Self::Replicating(volume) => volume,
             Self::NoNodeForMember { set, .. } => set,
+            Self::UnknownPath { path, .. } => path,
         }
     }
 
@@ -95,6 +104,12 @@ impl VolumeConflict {
                     None => "add a node".to_owned(),
                 };
                 format!("each member of {set} needs its own node, and none is free; {detail}")
+            }
+            Self::UnknownPath { path, node: Some(node) } => {
+                format!("node {} has not yet said whether it has {path}", view.node_name(*node))
+            }
+            Self::UnknownPath { path, node: None } => {
+                format!("the service that writes to {path} has no node yet")
             }
             Self::SharedCopy { volume, .. } => {
                 format!("another member has the same copy of volume {volume:?}")
@@ -121,8 +136,14 @@ impl RequiredNodes {
     /// The maximum number of node names in a message.
     const NAMED_MAX: usize = 3;
 
+    /// Whether these are the nodes that have a host path without a claim.
+    pub fn is_path(&self) -> bool {
+        self.volume.starts_with('/')
+    }
+
     /// Describes where the volume is, for a task's status message.
     pub fn describe(&self, view: &State) -> String {
+        let kind = if self.is_path() { "host path" } else { "volume" };
         let volume = &self.volume;
         let names = self
             .nodes
@@ -133,9 +154,9 @@ impl RequiredNodes {
             .join(", ");
 
         match self.nodes.len() {
-            1 => format!("volume {volume:?} is on node {names}"),
-            ..=Self::NAMED_MAX => format!("volume {volume:?} is on nodes {names}"),
-            count => format!("volume {volume:?} is on {count} nodes, including {names}"),
+            1 => format!("{kind} {volume:?} is on node {names}"),
+            ..=Self::NAMED_MAX => format!("{kind} {volume:?} is on nodes {names}"),
+            count => format!("{kind} {volume:?} is on {count} nodes, including {names}"),
         }
     }
 }
@@ -199,7 +220,22 @@ pub fn binding(
         let nodes = required.nodes.clone();
         return Err(VolumeConflict::Ambiguous(RequiredNodes { volume, nodes }));
     }
+
+    require_paths(view, task, &mut binding)?;
+    binding.common = stock_engines::keeping_nodes(view, task);
     Ok(binding)
+}
+
+/// Restricts a task to the nodes that have its host paths.
+fn require_paths(view: &State, task: &Task, binding: &mut Binding) -> Result<(), VolumeConflict> {
+    let data_nodes = binding.required.clone().map(|required| required.nodes).unwrap_or_default();
+    for RequiredNodes { volume: path, nodes } in path_nodes(view, task)? {
+        // A task that has run at its data without these files must be able to restart there.
+        if !last_node_with(view, task, &path).is_some_and(|last| data_nodes.contains(&last)) {
+            binding.require(&path, nodes)?;
+        }
+    }
+    Ok(())
 }
 
 /// Refuses volumes on which a restore, a move or their replication group is working.

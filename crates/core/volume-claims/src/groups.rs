@@ -15,9 +15,11 @@ use types::one_off::OneOff;
 use types::{NodeId, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, host_path, shared_network};
 
 use crate::binding::{Binding, RequiredNodes, VolumeConflict, existing_copies};
-use crate::copies::FIRST_COPY;
+use crate::copies::{FIRST_COPY, is_left_to_default};
 use crate::image::has_image_volumes;
-use crate::mounts::{has_claims, has_single_copy, uses, uses_under};
+use crate::mounts::{
+    VolumeUse, has_claims, has_single_copy, is_claimable, named_volumes, uses, uses_under,
+};
 
 /// Maximum number of replicas of one service that are considered.
 const SLOTS_MAX: u64 = 1_000;
@@ -91,7 +93,10 @@ impl Groups {
 
             // If all replicas use the same copies, one demand covers them.
             let mut slots = vec![slot];
-            if !has_images && volumes.iter().all(|used| used.is_sole && !used.is_per_slot) {
+            let is_common = |used: &VolumeUse<'_>| {
+                used.is_sole && !used.is_per_slot && view.claims_of(&used.volume).nth(1).is_none()
+            };
+            if !has_images && volumes.iter().all(is_common) {
                 slots.extend(&mut remaining_slots);
             }
 
@@ -183,10 +188,12 @@ impl Group {
             .connected_group(volumes.map(|name| (name.to_owned(), FIRST_COPY)).collect(), None)
     }
 
-    /// The group of a task that mounts a single copy, while none of the task's volumes is claimed.
+    /// The group of a task that waits for its volumes, while none of the task's volumes is claimed.
     /// After that, the claim alone decides, so running services never pay for groups.
     pub fn undecided(view: &State, task: &Task) -> Option<Self> {
-        if !has_single_copy(&task.service_spec) {
+        let spec = &task.service_spec;
+        let mut mounts = named_volumes(spec).filter(|mount| is_claimable(mount));
+        if !has_single_copy(spec) && !mounts.any(|mount| is_left_to_default(view, spec, mount)) {
             return None;
         }
 

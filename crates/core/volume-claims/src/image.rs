@@ -13,6 +13,7 @@ use types::{
 };
 
 use crate::binding::holders;
+use crate::continuity::mounts_of;
 use crate::copies::FIRST_COPY;
 use crate::image_data::{ImageData, asks_for_replication};
 use crate::keeper::had_container;
@@ -97,7 +98,8 @@ pub fn filled_image_volumes<'a>(view: &'a State, spec: &ServiceSpec) -> Vec<&'a 
 
 /// Whether a name is that of an image volume, and no mount of the spec takes its place.
 pub(crate) fn is_mounted(spec: &ServiceSpec, volume: &str) -> bool {
-    let mut mounts = spec.task.container().into_iter().flat_map(|container| &container.mounts);
+    // The node names an anonymous volume of the spec like one of the image.
+    let mut mounts = mounts_of(spec).iter().filter(|mount| !mount.is_writable_anonymous_volume());
     image_volume::parse(volume).is_some_and(|name| !mounts.any(|mount| name.is_at(&mount.target)))
 }
 
@@ -155,8 +157,13 @@ pub fn is_awaited(view: &State, claim: &Claim) -> bool {
 /// Whether a task may have written to an image volume that is not meant for temporary files, caches
 /// or logs.
 pub fn has_lasting_files(view: &State, claim: &Claim) -> bool {
-    let path = image_volume::parse(&claim.volume).and_then(|name| name.target());
-    !has_no_files(view, claim) && !path.is_some_and(|path| host_path::is_disposable(&path))
+    !has_no_files(view, claim) && !is_disposable(&claim.volume)
+}
+
+/// Whether an image volume is meant for temporary files, caches or logs.
+pub(crate) fn is_disposable(volume: &str) -> bool {
+    let path = image_volume::parse(volume).and_then(|name| name.target());
+    path.is_some_and(|path| host_path::is_disposable(&path))
 }
 
 /// Whether the data of a claim is still in an anonymous volume, from which only the next container

@@ -9,6 +9,8 @@
 //! - [`Group`]: the claims and tasks that must share a node.
 //! - [`ImageData`]: the protection of a volume that only an image declares.
 //! - [`local_paths`]: the bind mounts that a task waits for, although its spec does not say so.
+//! - [`path_nodes()`]: the nodes that have the host paths of a task.
+//! - [`stock_engines`]: the data that a node without swarmd cannot keep.
 //! - [`pinned_volume`], [`blocks_successor`], [`must_exist`]: what the orchestrator and the
 //!   dispatcher need to know about a task that has a node.
 //! - [`sole_writer`], [`servers`]: the data that two tasks never write to at the same time.
@@ -37,12 +39,14 @@ mod image_data;
 mod keeper;
 mod member_copies;
 mod mounts;
+mod path_nodes;
 mod paths;
 pub mod peers;
 pub mod production;
 mod replicated;
 pub mod servers;
 pub mod sole_writer;
+pub mod stock_engines;
 mod unpinned;
 pub mod upgrades;
 pub mod writers;
@@ -50,9 +54,9 @@ pub mod writers;
 #[cfg(test)]
 mod tests;
 
-pub use assignment::claim_step;
+pub use assignment::{claim_step, with_late_writes};
 pub use binding::{Binding, RequiredNodes, VolumeConflict, binding, holders, planned_nodes};
-pub use copies::{FIRST_COPY, is_single_copy, separate_copies};
+pub use copies::{FIRST_COPY, is_limited_per_node, is_single_copy, separate_copies};
 pub use fence::{
     blocks_successor, must_exist, pinned_volume, required_image_volumes, stopping_writer,
 };
@@ -72,6 +76,7 @@ pub use mounts::{
     VolumeUse, follows_data, has_claims, has_single_copy, is_claimable, is_exclusive,
     named_volumes, needs_review, uses, uses_under,
 };
-pub use paths::{LocalPath, is_limited_per_node, is_plain_bind, local_paths, split_path};
+pub use path_nodes::{path_nodes, selecting_paths, wanted_paths};
+pub use paths::{LocalPath, is_plain_bind, local_paths, split_path};
 pub use replicated::{awaits_precopy, is_recovered, recovered_mounts};
 pub use unpinned::{earlier_writers, unpinned_paths};

@@ -12,7 +12,8 @@ use types::members::is_member;
 use types::node::Platform;
 use types::{ServiceMode, ServiceSpec, Task};
 
-use crate::copies::FIRST_COPY;
+use crate::copies::{FIRST_COPY, is_left_to_default, joins_first_copy};
+use crate::path_nodes::selecting_paths;
 use crate::unpinned::unpinned_paths;
 
 /// One named volume of a task.
@@ -74,6 +75,8 @@ pub fn needs_review(task: &Task) -> bool {
 
     named_volumes(spec).next().is_some()
         || unpinned_paths(spec).next().is_some()
+        || selecting_paths(spec).next().is_some()
+        || crate::stock_engines::unnamed_data(spec).is_some()
         || types::image_volume::are_asked_for(spec)
         || is_member(spec)
         || types::shared_network::is_owner(spec)
@@ -158,14 +161,20 @@ fn use_of<'a>(
     // Each member of a set has one copy of its own.
     let has_own_copy = is_member(&task.service_spec);
     let asks_for_one_copy = !has_own_copy && (copies == Some(Copies::One) || is_exclusive(mount));
-    let is_sole = is_per_slot || !has_replicas || asks_for_one_copy;
+    let is_default = is_left_to_default(view, &task.service_spec, mount);
+    let is_sole = is_per_slot
+        || !has_replicas
+        || asks_for_one_copy
+        || (is_default && joins_first_copy(view, task, mount, &volume));
     let slot = if is_sole { FIRST_COPY } else { task.slot };
 
     // If the mount says nothing about its storage, the nodes' reports decide.
     let is_plain = pin.is_none() && is_claimable(mount) && !has_driver(mount);
     let is_shared = is_plain && is_reported_shared(view, &volume, slot);
     let is_claimed = is_claimable(mount) && !is_shared;
-    let needs_its_copy = asks_for_one_copy || (is_sole && copies != Some(Copies::PerNode));
+    let needs_its_copy = asks_for_one_copy
+        || (is_sole && copies != Some(Copies::PerNode))
+        || (is_default && !mount.readonly);
 
     Some(VolumeUse {
         mount,

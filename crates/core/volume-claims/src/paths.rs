@@ -13,10 +13,9 @@ use types::claim::is_volume_name;
 use types::container::{Mount, MountKind};
 use types::level::WAITING_TASKS;
 use types::members::is_member;
-use types::service::PublishMode;
 use types::{Claim, Inventory, NodeId, ServiceSpec, Task, host_path};
 
-use crate::copies::{FIRST_COPY, is_single_copy};
+use crate::copies::{FIRST_COPY, is_limited_per_node, is_single_copy};
 use crate::keeper::had_container;
 use crate::mounts::{VolumeUse, named_volumes};
 use crate::unpinned::{earlier_writers, unpinned_mounts, unpinned_paths};
@@ -130,13 +129,6 @@ fn is_confined(view: &State, spec: &ServiceSpec) -> bool {
     let nodes = view.nodes().iter().filter(|node| !node.is_witness());
     let mut allowed = nodes.filter(|node| constraint::constraints_hold(node, &spec.task));
     has_constraints && allowed.nth(1).is_none()
-}
-
-/// Whether a spec limits its replicas per node, with a number or with a port in host mode.
-pub fn is_limited_per_node(spec: &ServiceSpec) -> bool {
-    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    spec.task.placement.iter().any(|placement| placement.max_replicas > 0)
-        || ports.any(|port| port.publish_mode == PublishMode::Host && port.published_port != 0)
 }
 
 /// Returns the first path that a service does not wait for because it has copies on several nodes,

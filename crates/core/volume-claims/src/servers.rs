@@ -8,10 +8,10 @@ use cluster_state::State;
 use types::claim::Copies;
 use types::container::Mount;
 use types::members::is_member;
-use types::service::PublishMode;
 use types::{Node, Service, ServiceSpec, Task};
 
 use crate::continuity::{Place, is_same_data, subpath};
+use crate::copies::is_limited_per_node;
 use crate::databases::{data_directories, directory_within, family, runs_server};
 use crate::sole_writer::{is_per_slot, is_per_task, is_shared_storage, may_fail_over};
 
@@ -58,12 +58,7 @@ fn replicas_share(view: &State, spec: &ServiceSpec, mount: &Mount) -> bool {
 }
 
 fn runs_one_per_node(spec: &ServiceSpec) -> bool {
-    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-
-    spec.mode.is_global()
-        || is_member(spec)
-        || spec.task.placement.as_ref().is_some_and(|placement| placement.max_replicas == 1)
-        || ports.any(|port| port.publish_mode == PublishMode::Host && port.published_port != 0)
+    spec.mode.is_global() || is_member(spec) || is_limited_per_node(spec)
 }
 
 /// Returns the other services that run a server on a data directory of a spec.

@@ -3,7 +3,9 @@
 mod claims;
 mod groups;
 mod image_volumes;
+mod path_nodes;
 mod placement;
+mod replicas;
 mod sole_writers;
 
 use std::collections::BTreeSet;

@@ -22,6 +22,7 @@ mod description;
 mod drain;
 mod event_loop;
 mod exec;
+mod first_writes;
 mod fleet;
 mod ingress;
 mod kept_files;

@@ -2,25 +2,30 @@
 //! generations, and whether the disk that holds them is full.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use executor::{Executor, Volume, VolumeStorage};
+use executor::{Executor, Volume, VolumeStorage, Volumes};
+use futures_util::future::join_all;
 use rpc::v1::volumes_client::VolumesClient;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::transport::Channel;
 use types::claim::{INVENTORY_NAMES_MAX, VOLUME_NAME_BYTES_MAX};
-use wire::swarm::v1::ReportVolumesRequest;
+use wire::swarm::v1::{ReportVolumesRequest, ReportVolumesResponse};
 
 use crate::copy_records::Homes;
 use crate::data_age;
+use crate::first_writes::FirstWrites;
 use crate::last_writes::LastWrites;
 
 /// The interval at which the volumes are listed.
 const POLL_PERIOD: Duration = Duration::from_secs(5);
 
-/// An unchanged inventory is reported again after this time, because `volume rm` edits the
-/// managers' copy of the inventory.
-const REFRESH_PERIOD: Duration = Duration::from_secs(60);
+/// The minimum time between two reports that a change of a volume's files causes.
+const WRITE_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long a host path may take to answer. A file server that is down never does.
+const PATH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The timeout for listing the volumes. The engine queries every volume plugin, and a plugin may
 /// hang.
@@ -59,12 +64,6 @@ pub(crate) async fn in_use(executor: &dyn Executor) -> Vec<String> {
     found.ok().flatten().unwrap_or_default()
 }
 
-/// The last report that the leader accepted.
-struct SentReport {
-    inventory: ReportVolumesRequest,
-    sent_at: Instant,
-}
-
 /// Reports the node's volumes to the manager of a session. Never returns, so that a failure does
 /// not end the session.
 pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Vec<String>) {
@@ -72,12 +71,12 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
         return std::future::pending().await;
     };
     let mut client = VolumesClient::new(session);
-    let mut last_report: Option<SentReport> = None;
+    let mut begins_session = true;
     let mut last_writes = LastWrites::default();
-    let mut recorded_numbers = Vec::new();
-    let mut empty_backups = Vec::new();
+    let mut asked = ReportVolumesResponse::default();
     let mut unnamed = Vec::new();
     let mut next_search = Instant::now();
+    let mut next_write_report = Instant::now();
 
     loop {
         // This precedes the listing, so that a volume that gets its name is in one of the two.
@@ -96,51 +95,72 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
         list.retain(|volume| !types::removal::is_spare(&volume.name));
         let homes = Homes::of(&list);
         let copies = homes.read().await;
+        let (empty, first_writes) = watch_empty_image_volumes(&list).await;
+        let (found_paths, missing_paths) = sort_paths(volumes, &asked.wanted_paths).await;
         let inventory = ReportVolumesRequest {
             disk_full: executor.is_disk_full(),
             last_writes: last_writes.of(&list, &copies).await,
             copies,
-            missed_numbers: data_age::missed_numbers(&list, &recorded_numbers).await,
-            outgrown_backups: data_age::outgrown_backups(&list, &empty_backups).await,
-            begins_session: last_report.is_none(),
+            missed_numbers: data_age::missed_numbers(&list, &asked.recorded_numbers).await,
+            outgrown_backups: data_age::outgrown_backups(&list, &asked.empty_backups).await,
+            begins_session,
             in_use: in_use.clone(),
-            empty: empty_image_volumes(&list).await,
+            empty,
             unnamed: unnamed.clone(),
             network_mounts: crate::network_mounts::list(),
+            found_paths,
+            missing_paths,
             ..build_inventory(list)
         };
 
-        let is_known = last_report.as_ref().is_some_and(|last| {
-            last.inventory == inventory && last.sent_at.elapsed() < REFRESH_PERIOD
-        });
-        // A node with local volumes always reports, because the answer has their generations.
-        // The leader stores unnamed volumes only once the feature level has risen.
-        if !homes.is_empty() || !unnamed.is_empty() || !is_known {
-            match client.report(inventory.clone()).await {
-                Ok(answer) => {
-                    let inventory = ReportVolumesRequest { begins_session: false, ..inventory };
-                    last_report = Some(SentReport { inventory, sent_at: Instant::now() });
-                    let answer = answer.into_inner();
-                    recorded_numbers = answer.recorded_numbers;
-                    empty_backups = answer.empty_backups;
-                    match homes.store(answer.copies.unwrap_or_default()).await {
-                        // A generation has changed, so report again immediately.
-                        Ok(true) => continue,
-                        Ok(false) => {}
-                        Err(error) => tracing::debug!(%error, "cannot store generations"),
-                    }
+        // An unchanged inventory is reported too, because the answer may have news.
+        match client.report(inventory).await {
+            Ok(answer) => {
+                begins_session = false;
+                let earlier = std::mem::replace(&mut asked, answer.into_inner());
+                let stored = homes.store(asked.copies.take().unwrap_or_default()).await;
+                if let Err(error) = &stored {
+                    tracing::debug!(%error, "cannot store generations");
                 }
-                Err(status) => tracing::debug!(error = status.message(), "cannot report volumes"),
+
+                // Tasks may wait for a new generation, or for the answer about a path.
+                if matches!(stored, Ok(true)) || asked.wanted_paths != earlier.wanted_paths {
+                    continue;
+                }
             }
+            Err(status) => tracing::debug!(error = status.message(), "cannot report volumes"),
         }
 
-        let _due_anyway = timeout(POLL_PERIOD, volumes.changed()).await;
+        // A task that only creates and deletes temporary files must not keep this loop busy.
+        let written = async {
+            first_writes.changed().await;
+            sleep_until(next_write_report).await;
+        };
+        tokio::select! {
+            () = sleep(POLL_PERIOD) => {}
+            () = volumes.changed() => {}
+            () = written => next_write_report = Instant::now() + WRITE_PAUSE,
+        }
     }
 }
 
-/// Returns the sorted names of the image volumes in which no task has written a file. One that
-/// cannot be read, as with a remote engine, may have such files.
-async fn empty_image_volumes(volumes: &[Volume]) -> Vec<String> {
+/// Sorts host paths into those at which the node has files, and the others.
+async fn sort_paths(volumes: &dyn Volumes, paths: &[String]) -> (Vec<String>, Vec<String>) {
+    let lookups = paths.iter().map(|path| timeout(PATH_TIMEOUT, volumes.has_files(path)));
+    let answers = join_all(lookups).await;
+
+    let mut found = Vec::new();
+    let mut missing = Vec::new();
+    for (path, answer) in paths.iter().zip(answers) {
+        let list = if answer == Ok(true) { &mut found } else { &mut missing };
+        list.push(path.clone());
+    }
+    (found, missing)
+}
+
+/// Returns the sorted names of the image volumes in which no task has written a file, and a watch
+/// on them.
+async fn watch_empty_image_volumes(volumes: &[Volume]) -> (Vec<String>, FirstWrites) {
     let mut directories = BTreeMap::new();
     for volume in volumes.iter().filter(|volume| types::image_volume::parse(&volume.name).is_some())
     {
@@ -148,13 +168,23 @@ async fn empty_image_volumes(volumes: &[Volume]) -> Vec<String> {
             directories.insert(volume.name.clone(), path.clone());
         }
     }
+
+    // The second look finds a write from just before the watch.
+    let empty = unwritten(directories).await;
+    let first_writes = FirstWrites::watch(empty.values().cloned().collect()).await;
+    (unwritten(empty).await.into_keys().collect(), first_writes)
+}
+
+/// Returns those of the volumes that no task has written to. One that cannot be read, as with a
+/// remote engine, may have been written to.
+async fn unwritten(mut directories: BTreeMap<String, PathBuf>) -> BTreeMap<String, PathBuf> {
     if directories.is_empty() {
-        return Vec::new();
+        return directories;
     }
 
     let search = tokio::task::spawn_blocking(move || {
         directories.retain(|_, path| !executor::image_files::may_be_written(path, IMAGE_FILES_MAX));
-        directories.into_keys().collect()
+        directories
     });
     search.await.unwrap_or_default()
 }

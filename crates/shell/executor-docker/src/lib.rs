@@ -220,6 +220,7 @@ impl Executor for DockerExecutor {
                 plugins.push(Capability::StoredContent);
                 plugins.push(Capability::LocalSnapshots);
                 plugins.push(Capability::Undelete);
+                plugins.push(Capability::PathReports);
             }
             plugins.push(Capability::StoredImages);
             plugins.push(Capability::HostPaths);

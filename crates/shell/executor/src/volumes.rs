@@ -22,6 +22,12 @@ pub trait Volumes: Send + Sync {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
+    /// Returns whether the node has a file, or a directory with entries, at a host path. An executor
+    /// that can tell lists [`types::Capability::PathReports`].
+    fn has_files<'a>(&'a self, _path: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(std::future::ready(false))
+    }
+
     /// Completes when a task has created a volume that the managers should learn of at once.
     fn changed(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::pending())

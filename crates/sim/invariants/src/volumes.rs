@@ -34,14 +34,39 @@ fn required_claims(state: &State, task: &Task) -> Vec<RequiredClaim> {
     let claim = |mount: &Mount| {
         let source = &mount.source;
         let is_shared = mount.copies() == Some(Copies::One) && !is_member;
-        let is_sole = is_single || source.contains(SLOT) || is_shared;
+        let is_default = state.feature_level() >= types::level::WAITING_TASKS
+            && !is_member
+            && !mount.has_chosen_placement();
+        let is_sole = is_single
+            || source.contains(SLOT)
+            || is_shared
+            || (is_default && !has_own_copy(state, task, source));
         RequiredClaim {
             volume: source.replace(SLOT, &task.slot.to_string()),
             slot: if is_sole { 1 } else { task.slot },
-            is_pinned: is_sole || is_member,
+            is_pinned: is_sole || is_member || is_default,
         }
     };
     mounts(task).map(claim).collect()
+}
+
+/// Whether a replica cannot share the first copy of a volume, or has another one already.
+fn has_own_copy(state: &State, task: &Task, volume: &str) -> bool {
+    let spec = &task.service_spec;
+    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let is_alone = spec.task.placement.iter().any(|placement| placement.max_replicas == 1)
+        || ports.any(|port| {
+            port.publish_mode == types::service::PublishMode::Host && port.published_port != 0
+        });
+
+    let first = state.claim(volume, 1).map(|claim| claim.node);
+    let has_used = |node: NodeId| {
+        let service = task.service_id.into_iter();
+        let mut tasks = service.flat_map(|id| state.tasks().of_slot(id, task.slot));
+        tasks.any(|task| task.node_id == Some(node))
+    };
+    let own = state.claim(volume, task.slot);
+    is_alone || own.is_some_and(|own| Some(own.node) != first && (own.pinned || has_used(own.node)))
 }
 
 /// The named volumes of a task that may have claims.
@@ -81,7 +106,8 @@ pub(crate) fn have_common_volume(state: &State, task: &Task, other: &Task) -> bo
 /// Whether a task does not run, and is pinned to a node by a volume that only its slot has.
 pub(crate) fn is_away_with_own_data(state: &State, task: &Task) -> bool {
     let is_away = task.status.state != TaskState::Running || state.is_stranded(task);
-    let has_own_volume = sources(task).any(|source| source.contains(SLOT));
+    let has_own_volume =
+        sources(task).any(|source| source.contains(SLOT) || has_own_copy(state, task, source));
     task.is_runnable() && is_away && has_own_volume
 }
 
@@ -250,7 +276,7 @@ fn is_the_only_writer((before, after): (&State, &State), task: &Task) -> Verdict
     };
     let shares = |other: &Task| sources(other).any(|a| sources(task).any(|b| a == b));
     // The old task must be pinned both before and after the transaction. The orchestrator may have
-    // planned this step before the claim or the pinning policy was written.
+    // planned this step before the claim was written.
     let is_pinned = |other: &Task| [before, after].iter().all(|s| is_pinned_to_its_node(s, other));
     let mut slot = after.tasks().of_slot(service.id, task.slot);
     let writer = slot.find(|t| t.id != task.id && t.is_active() && shares(t) && is_pinned(t));

@@ -17,8 +17,8 @@ use types::claim::COPIES_LABEL;
 use types::container::{Mount, MountKind, VolumeOptions};
 use types::node::NodeDescription;
 use types::{
-    Annotations, Availability, ClusterId, Node, NodeId, ServiceMode, ServiceSpec, Task, TaskState,
-    Timestamp,
+    Annotations, Availability, Cluster, ClusterId, Node, NodeId, ServiceMode, ServiceSpec, Task,
+    TaskState, Timestamp,
 };
 use wire::swarm::v1 as pb;
 use wire::swarm::v1::set_member_override_request::Scope;

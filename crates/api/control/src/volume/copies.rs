@@ -1,6 +1,6 @@
 //! Checks `x-copies`, which says whether a volume has one copy, one per node, or shared storage.
 //!
-//! Without that setting, replicas on different nodes can write to separate copies unnoticed. This
+//! Replicas of an earlier release may have written to separate copies without that setting. This
 //! module also reports such volumes and host paths, and lets an operator select the copy that
 //! stays.
 
@@ -96,9 +96,9 @@ fn describe_split(state: &State, what: &str, nodes: &BTreeSet<NodeId>) -> String
 
 fn choose_hint(volume: &str) -> String {
     format!(
-        "merge what you need into one copy, select it with \
-         `swarmctl volume pin --all-slots {volume} NODE`, and deploy with x-copies: one; to keep \
-         a copy on each node, set x-copies: per-node"
+        "merge what you need into one copy, and select it with \
+         `swarmctl volume pin --all-slots {volume} NODE`; to keep a copy on each node, set \
+         x-copies: per-node"
     )
 }
 
@@ -112,9 +112,8 @@ pub(super) fn split(state: &State, volume: &str, users: &Users) -> Option<pb::Vo
     let is_written = tasks.clone().any(|user| !user.mount.readonly);
     let has_members = tasks.clone().any(|user| types::members::is_member(&user.task.service_spec));
     let is_meant = tasks.clone().all(|user| {
-        let is_path = volume_claims::continuity::node_path(user.mount).is_some();
         user.mount.has_chosen_placement()
-            || (is_path && volume_claims::is_limited_per_node(&user.task.service_spec))
+            || volume_claims::is_limited_per_node(&user.task.service_spec)
     });
     if !is_written || has_members || is_meant {
         return None;

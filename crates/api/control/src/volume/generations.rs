@@ -108,7 +108,10 @@ pub fn record_updates(state: &State, node: NodeId) -> pb::ReportVolumesResponse 
         copies: encode_records(state, &updates),
         recorded_numbers: super::setbacks::recorded_numbers(state, node),
         empty_backups: super::backup::empty_backups(state, node),
-        wanted_paths: Vec::new(),
+        wanted_paths: volume_claims::wanted_paths(state, node)
+            .into_iter()
+            .map(str::to_owned)
+            .collect(),
     }
 }
 

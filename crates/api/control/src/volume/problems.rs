@@ -3,6 +3,7 @@
 use cluster_state::State;
 use types::{Availability, Capability, Claim, NodeId, Task, TaskState};
 use volume_claims::sole_writer::awaited_mount;
+use volume_claims::stock_engines::{self, DroppedData};
 use volume_claims::{RequiredNodes, VolumeConflict};
 use wire::swarm::v1 as pb;
 
@@ -87,7 +88,7 @@ fn cause_of_wait(state: &State, task: &Task) -> Option<CauseOfWait> {
             let hint = remedy_for_required_node(state, &required);
             Some(CauseOfWait { volume: required.volume, hint })
         }
-        Err(VolumeConflict::NoNodeForMember { .. }) => None,
+        Err(VolumeConflict::NoNodeForMember { .. } | VolumeConflict::UnknownPath { .. }) => None,
         Err(conflict) => Some(CauseOfWait {
             volume: conflict.volume().to_owned(),
             hint: on_conflict(state, &conflict),
@@ -98,8 +99,11 @@ fn cause_of_wait(state: &State, task: &Task) -> Option<CauseOfWait> {
 /// The remedy for a task that cannot run on the node that has its volume.
 fn remedy_for_required_node(
     state: &State,
-    RequiredNodes { volume, nodes }: &RequiredNodes,
+    required @ RequiredNodes { volume, nodes }: &RequiredNodes,
 ) -> String {
+    if required.is_path() {
+        return format!("copy {volume} to a node that can run the task");
+    }
     if state.replication_group_of(volume).is_some() {
         return super::replication::remedy(state, volume);
     }
@@ -142,7 +146,18 @@ fn remedy_for_lost_node(state: &State, volume: &str, lost: NodeId) -> String {
 /// The remedy for volumes of one task that are on different nodes, if a command can join them.
 fn remedy_for_split(state: &State, sides: [&RequiredNodes; 2]) -> Option<String> {
     let [a, b] = sides.map(|side| Some((side.volume.as_str(), *side.nodes.first()?)));
+    let is_path = sides.map(RequiredNodes::is_path);
     let sides = [a?, b?];
+    if is_path[1] {
+        let [(volume, home), (path, holder)] = sides;
+        let copy = format!("copy {path} to node {}", host(state, home));
+        let to = host(state, holder);
+        return Some(if is_path[0] {
+            copy
+        } else {
+            format!("{copy}, or run `swarmctl volume move {volume} {to}`")
+        });
+    }
     if let Some((volume, lost)) = sides.iter().find(|(_, node)| state.is_node_lost(*node)) {
         return Some(remedy_for_lost_node(state, volume, *lost));
     }
@@ -163,6 +178,7 @@ pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
         VolumeConflict::Ambiguous(_) => format!("select the copy to use with {pin}"),
         VolumeConflict::NoCommonNode(_) => "let one node satisfy all of these services".to_owned(),
         VolumeConflict::NoNodeForMember { .. } => "add a node, or run fewer members".to_owned(),
+        VolumeConflict::UnknownPath { .. } => "try again in a few seconds".to_owned(),
         VolumeConflict::Held(_) => "wait for the restore or the move to end".to_owned(),
         VolumeConflict::SharedCopy { slot, .. } => hint::separate_copy(volume, *slot),
         VolumeConflict::Replicating(_) => super::replication::remedy(state, volume),
@@ -272,6 +288,27 @@ fn divergence(state: &State, volume: &str, user: &User<'_>) -> Option<pb::Volume
          to have its own copy, set x-pin: false for the volume"
     );
     Some(problem("diverged", message, hint))
+}
+
+/// Returns a problem for each service with data that its stock engine will not keep, with the name
+/// of the service.
+pub fn dropped_data(state: &State) -> Vec<(&str, pb::VolumeProblem)> {
+    let mut problems = Vec::new();
+    for DroppedData { service, node, what } in stock_engines::dropped_data(state) {
+        let node = host(state, node);
+        let message = format!(
+            "service {service} keeps {what} in an anonymous volume on node {node}, whose stock \
+             Docker Engine gives the next task an empty one"
+        );
+        let hint = format!(
+            "on that node, save the files with `docker cp`, and then mount a named volume there; \
+             if they are not needed, run `swarmctl service update --container-label-add {}=false \
+             {service}`",
+            types::image_volume::LABEL
+        );
+        problems.push((service, problem("not-kept", message, hint)));
+    }
+    problems
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use cluster_state::Step;
 use types::members::is_member;
 use types::{NodeId, NodeState, ServiceId, ServiceMode, Task};
 use volume_claims::production::DataInUse;
-use volume_claims::{Binding, Group};
+use volume_claims::{Binding, Group, VolumeConflict};
 
 use super::preassigned::PendingTask;
 use super::{Cycle, Scheduler};
@@ -71,6 +71,9 @@ impl Scheduler {
         let mut review =
             Review { volumes: volumes.map(|used| used.volume).collect(), ..Review::default() };
 
+        let paths = volume_claims::selecting_paths(&task.service_spec);
+        review.volumes.extend(paths.map(types::host_path::volume_name));
+
         let group = Group::undecided(cycle.view, task);
         if let Some(group) = group.or_else(|| Group::of_owner(cycle.view, task)) {
             // The group's first claim decides. Until then, a change to any node can matter.
@@ -106,6 +109,7 @@ impl Scheduler {
 
                 review.nodes.extend(node);
                 review.nodes.extend(binding.preferred);
+                review.nodes.extend(binding.common.into_iter().flatten());
                 let required = binding.required.iter();
                 review.nodes.extend(required.flat_map(|required| &required.nodes));
                 review.required = binding.required;
@@ -118,6 +122,9 @@ impl Scheduler {
                 let holders =
                     review.volumes.iter().map(|volume| volume_claims::holders(cycle.view, volume));
                 review.nodes.extend(holders.flatten());
+                if let VolumeConflict::UnknownPath { node, .. } = conflict {
+                    review.nodes.extend(node);
+                }
                 (Some(VolumePin::Blocked), review)
             }
         }

@@ -50,7 +50,7 @@ fn a_replica_that_fails_over_does_not_take_a_single_copy_along() {
     let db = world.service("db", 1, &["data,copies=one"]);
     let task = world.run(db, 1, 1);
     world.end(&task, TaskState::Shutdown);
-    let older = world.service("older", 2, &["data"]);
+    let older = world.service("older", 2, &["data,copies=per-node"]);
     world.run(older, 1, 2);
     world.run(older, 2, 3);
     assert_eq!(world.required(db, 1), Some(nodes([1])));
@@ -59,7 +59,7 @@ fn a_replica_that_fails_over_does_not_take_a_single_copy_along() {
 #[test]
 fn claims_of_further_replicas_end_only_where_they_name_the_single_copy() {
     let mut world = Pinning::new();
-    let web = world.service("web", 3, &["v"]);
+    let web = world.service("web", 3, &["v,copies=per-node"]);
     let old = [(1, 1), (2, 1), (3, 2)].map(|(slot, on)| world.run(web, slot, on));
     assert_eq!(separate_copies(&world.state, "v"), Some(nodes([1, 2])));
     world.service("web", 3, &["v,copies=one"]);

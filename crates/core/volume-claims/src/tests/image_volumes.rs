@@ -102,3 +102,55 @@ fn another_image_is_an_upgrade_of_data_only_once_a_task_has_written() {
     world.edit_inventory(1, |inventory| inventory.empty = [volume].into());
     assert!(!upgrades::changes_image_on_data(&world.state, &old, &new));
 }
+
+#[test]
+fn an_anonymous_volume_of_the_spec_is_awaited_like_one_of_the_image() {
+    let mut world = Pinning::new();
+    let mut db = spec("db", 1, &[""]);
+    db.task.container_mut().unwrap().mounts[0].target = ROWS.to_owned();
+    let service = world.deploy(db);
+    world.run(service, 1, 2);
+
+    world.report(2, &[&image_volume::name("db", 1, ROWS)], &[]);
+    world.keep();
+    assert_eq!(world.required(service, 1), Some(nodes([2])));
+}
+
+#[test]
+fn files_that_a_node_reports_after_its_task_has_left_are_recorded() {
+    let volume = image_volume::name("db", 1, ROWS);
+    let (mut world, service, task) = Pinning::with_image_volume(1, ROWS);
+    world.edit_inventory(1, |inventory| inventory.empty = [volume.clone()].into());
+    assert_eq!(with_late_writes(&world.state, &volume, node(1)), None);
+
+    world.end(&task, TaskState::Shutdown);
+    world.run(service, 1, 2);
+    assert_eq!(with_late_writes(&world.state, &volume, node(1)).unwrap().left_on, [node(1)]);
+}
+
+#[test]
+fn data_that_a_stock_engine_would_drop_keeps_a_task_away_from_it_or_is_reported() {
+    for (image, is_at_risk) in [("postgres:17", true), ("known:2", true), ("nginx", false)] {
+        let mut world = Pinning::new();
+        world.edit_node(3, |node| {
+            let description = std::sync::Arc::make_mut(node.description.get_or_insert_default());
+            description.engine.version = "29.0.0".to_owned();
+        });
+        let mut deploy = |name: &str, image: &str| {
+            let mut spec = spec(name, 1, &[]);
+            spec.task.container_mut().unwrap().image = image.to_owned();
+            world.deploy(spec)
+        };
+        deploy("other", "known:1");
+        let db = deploy("db", image);
+        world.report(1, &[&image_volume::name("other", 1, ROWS)], &[]);
+
+        assert_eq!(
+            world.binding(db, 1).unwrap().common,
+            is_at_risk.then(|| nodes([1, 2])),
+            "{image}"
+        );
+        world.run(db, 1, 3);
+        assert_eq!(stock_engines::dropped_data(&world.state).len(), usize::from(is_at_risk));
+    }
+}

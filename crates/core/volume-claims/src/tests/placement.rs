@@ -7,8 +7,8 @@ fn the_labels_and_the_replicas_decide_the_claim_and_whether_a_task_waits() {
     // The mount, the replicas, and for the last replica its claim's slot and whether it waits.
     for (text, replicas, expected) in [
         ("v", 1, (Some(1), true)),
-        ("v", 3, (Some(3), false)),
-        ("v,ro", 3, (Some(3), false)),
+        ("v", 3, (Some(1), true)),
+        ("v,ro", 3, (Some(1), true)),
         ("v-SLOT", 3, (Some(1), true)),
         ("v,pin=true", 3, (Some(3), true)),
         ("v,pin=false", 1, (None, false)),
@@ -20,7 +20,7 @@ fn the_labels_and_the_replicas_decide_the_claim_and_whether_a_task_waits() {
         ("v,copies=per-node,pin=true", 3, (Some(3), true)),
         ("v,copies=per-node,exclusive=true", 1, (Some(1), true)),
         ("v,copies=shared", 1, (None, false)),
-        ("v,copies=many", 3, (Some(3), false)),
+        ("v,copies=many", 3, (Some(1), true)),
         ("v,type=nfs", 1, (None, false)),
         ("v,type=tmpfs", 1, (None, false)),
         ("v,type=tmpfs,copies=one", 3, (Some(1), true)),

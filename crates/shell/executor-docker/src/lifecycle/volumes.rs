@@ -23,8 +23,8 @@ pub(super) enum ImageVolumes {
 }
 
 impl Lifecycle {
-    /// Adds named mounts for the volumes that only the task's image declares, or that an earlier
-    /// image has filled, if it keeps them.
+    /// Adds named mounts for the volumes that only the task's image declares, that an earlier
+    /// image has filled, or that its spec leaves without a name, if it keeps them.
     pub(super) async fn add_image_volumes(
         &self,
         run: &TaskRun,
@@ -41,6 +41,11 @@ impl Lifecycle {
             Err(e) => return Err(self.engine.query_error("cannot inspect the image", &e)),
         };
         let mut paths = found.config.and_then(|config| config.volumes).unwrap_or_default();
+        let (anonymous, others): (Vec<_>, Vec<_>) =
+            mounts.iter().cloned().partition(image::is_plain_anonymous);
+        paths.extend(anonymous.into_iter().map(|mount| mount.target));
+        let mounts = &others[..];
+
         // A named volume would make updates stop the old task first, for files that nobody needs.
         if !image_volume::are_asked_for(&run.task.service_spec) {
             paths.retain(|path| !host_path::is_disposable(path));
@@ -55,7 +60,7 @@ impl Lifecycle {
         Box::pin(unnamed::carry_over(&self.engine, run, &named)).await?;
 
         let replicable = joining::inside_replicated(&named, mounts);
-        add(body, named);
+        image::replace_anonymous(body, named);
         Ok(ImageVolumes::Added(replicable))
     }
 

@@ -151,6 +151,13 @@ fn is_lost_and_found(entry: &io::Result<fs::DirEntry>) -> bool {
     entry.as_ref().is_ok_and(|e| e.file_name() == "lost+found")
 }
 
+/// Returns whether a path is anything but missing or an empty directory. One that cannot be read
+/// counts as missing.
+pub(crate) async fn has_files(path: String) -> bool {
+    let found = blocking(move || content(Path::new(&path))).await;
+    matches!(found, Ok(Ok(Content::Directory | Content::File | Content::Special)))
+}
+
 /// Answers a client's [question](probe) about a path.
 pub(crate) async fn probe(engine: &Engine, path: String) -> Result<RunningCommand, ExecError> {
     if !engine.address.is_local() || !path.starts_with('/') {

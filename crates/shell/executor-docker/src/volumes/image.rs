@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bollard::models::{Mount as EngineMount, MountType, MountVolumeOptions};
+use bollard::models::{ContainerCreateBody, Mount as EngineMount, MountType, MountVolumeOptions};
 use executor::{TaskFile, TaskRun};
 use types::container::Mount;
 use types::image_volume::{name, normalized};
@@ -37,6 +37,35 @@ pub(crate) fn mounts(
     declared.difference(&covered).map(mount).collect()
 }
 
+/// Whether a mount asks for the same volume that `VOLUME` would: without a name or a driver.
+pub(crate) fn is_plain_anonymous(mount: &Mount) -> bool {
+    mount.is_writable_anonymous_volume()
+        && mount.local_options().is_none()
+        && !mount.is_network_storage()
+}
+
+/// Adds named mounts to a container. An anonymous volume at the path of one only gets its name.
+pub(crate) fn replace_anonymous(body: &mut ContainerCreateBody, named: Vec<EngineMount>) {
+    let mounts = body.host_config.get_or_insert_default().mounts.get_or_insert_default();
+    for new in named {
+        let is_at_path =
+            |mount: &&mut EngineMount| mount.target.as_deref().map(normalized) == new.target;
+        let Some(anonymous) = mounts.iter_mut().find(is_at_path) else {
+            mounts.push(new);
+            continue;
+        };
+
+        anonymous.source = new.source;
+        let labels = new.volume_options.and_then(|options| options.labels).unwrap_or_default();
+        anonymous
+            .volume_options
+            .get_or_insert_default()
+            .labels
+            .get_or_insert_default()
+            .extend(labels);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use executor::{NodeFacts, testing};
@@ -53,5 +82,24 @@ mod tests {
         let named: Vec<_> = named.map(|m| (m.source.unwrap(), m.target.unwrap())).collect();
         let expected = ["/data", "/var/log"].map(|path| (name("db", 1, path), path.to_owned()));
         assert_eq!(named, expected);
+    }
+
+    #[test]
+    fn an_anonymous_volume_gets_the_name_and_keeps_its_options() {
+        let run = TaskRun::new(testing::task("db", |_| {}).into(), NodeFacts::default());
+        let options = MountVolumeOptions { no_copy: Some(true), ..MountVolumeOptions::default() };
+        let anonymous = EngineMount {
+            target: Some("/data/".to_owned()),
+            volume_options: Some(options),
+            ..EngineMount::default()
+        };
+        let mut body = ContainerCreateBody::default();
+        body.host_config.get_or_insert_default().mounts = Some(vec![anonymous]);
+
+        replace_anonymous(&mut body, mounts(&run, &[], &["/data".to_owned(), "/more".to_owned()]));
+        let all = body.host_config.unwrap().mounts.unwrap();
+        let names: Vec<_> = all.iter().map(|mount| mount.source.clone().unwrap()).collect();
+        assert_eq!(names, ["/data", "/more"].map(|path| name("db", 1, path)));
+        assert_eq!(all[0].volume_options.as_ref().unwrap().no_copy, Some(true));
     }
 }

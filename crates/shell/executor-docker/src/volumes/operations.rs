@@ -122,6 +122,10 @@ impl Volumes for Engine {
         Box::pin(super::unnamed::future_names(self))
     }
 
+    fn has_files<'a>(&'a self, path: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(super::host_path::has_files(path.to_owned()))
+    }
+
     fn changed(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.new_volumes.notified())
     }

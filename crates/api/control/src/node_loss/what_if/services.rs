@@ -104,7 +104,7 @@ impl Comparison<'_> {
             Verdict::new(Outcome::MovesWithoutData, data)
         } else if destinations.is_empty() {
             Verdict::new(Outcome::Stays, "")
-        } else if let Some(path) = unverified_path(service, before, after) {
+        } else if let Some(path) = unverified_path(self.after, service, before, after) {
             Verdict::new(
                 Outcome::MovesWithoutData,
                 format!("path {path}, unless that node has it too"),
@@ -263,11 +263,24 @@ pub(super) fn waits_as_sole_writer(state: &State, impact: &pb::ServiceImpact) ->
 
 /// Returns a host path that a service reads, if it moves to a node on which it did not run.
 /// The cluster does not know which nodes have such a path.
-fn unverified_path<'a>(service: &'a Service, before: &[&Task], after: &[&Task]) -> Option<&'a str> {
+fn unverified_path<'a>(
+    state: &State,
+    service: &'a Service,
+    before: &[&Task],
+    after: &[&Task],
+) -> Option<&'a str> {
     let earlier_nodes: BTreeSet<_> = before.iter().map(|task| task.node_id).collect();
     if after.iter().all(|task| earlier_nodes.contains(&task.node_id)) {
         return None;
     }
+
+    // The scheduler selects the nodes that have a path, once they have answered.
+    let is_confirmed = |path: &str| {
+        let mut nodes = after.iter().filter_map(|task| task.node_id);
+        nodes.all(|node| {
+            state.inventories().get(node).is_some_and(|found| found.paths.contains_key(path))
+        })
+    };
 
     let mounts = &service.spec.task.container()?.mounts;
     mounts
@@ -277,7 +290,7 @@ fn unverified_path<'a>(service: &'a Service, before: &[&Task], after: &[&Task]) 
             MountKind::Bind => Some(mount.source.as_str()),
             _ => mount.host_path(),
         })
-        .find(|path| !host_path::is_system(path))
+        .find(|path| !host_path::is_system(path) && !is_confirmed(path))
 }
 
 fn runs(state: &State, task: &Task) -> bool {

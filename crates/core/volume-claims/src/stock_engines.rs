@@ -1,0 +1,101 @@
+//! Data that a stock Docker Engine cannot keep. It gives each task new anonymous volumes, and tells
+//! the managers nothing about them. So such data is known only from the spec, from the name of a
+//! well-known database, or from another node that runs the image.
+
+use std::collections::BTreeSet;
+
+use cluster_state::State;
+use types::level::WAITING_TASKS;
+use types::{Node, NodeId, ServiceSpec, Task, host_path, image_volume};
+
+use crate::continuity::mounts_of;
+use crate::databases::{data_directories, runs_server};
+use crate::image::{filled_image_volumes, is_mounted};
+use crate::upgrades::{image_of, is_same_repository};
+
+fn is_stock_engine(node: &Node) -> bool {
+    let description = node.description.as_deref();
+    description.is_some_and(|found| found.has_docker_engine() && !found.runs_swarmd())
+}
+
+/// Describes the data of a spec that no named mount holds, as far as the spec alone tells.
+pub(crate) fn unnamed_data(spec: &ServiceSpec) -> Option<String> {
+    if !image_volume::are_kept(spec) {
+        return None;
+    }
+
+    let anonymous = mounts_of(spec).iter().find(|mount| {
+        mount.is_writable_anonymous_volume() && !host_path::is_disposable(&mount.target)
+    });
+    if let Some(mount) = anonymous {
+        return Some(mount.target.clone());
+    }
+
+    let mut written = mounts_of(spec).iter().filter(|mount| !mount.readonly);
+    let is_in_memory = written.any(|mount| mount.kind == types::container::MountKind::Tmpfs);
+    (runs_server(spec) && data_directories(spec).is_empty() && !is_in_memory)
+        .then(|| "its database".to_owned())
+}
+
+/// Returns a path at which a task with the same image has filled a volume that the image declares.
+fn path_of_image(view: &State, spec: &ServiceSpec) -> Option<String> {
+    if !image_volume::are_kept(spec) {
+        return None;
+    }
+
+    view.services()
+        .iter()
+        .filter(|other| is_same_repository(image_of(&other.spec), image_of(spec)))
+        .flat_map(|other| filled_image_volumes(view, &other.spec))
+        .filter(|volume| is_mounted(spec, volume))
+        .filter_map(|volume| image_volume::parse(volume)?.target())
+        .find(|path| !host_path::is_disposable(path))
+}
+
+/// Returns the nodes that can keep a task's data, if it has some that a stock engine would drop,
+/// and one of those nodes can take it.
+pub(crate) fn keeping_nodes(view: &State, task: &Task) -> Option<BTreeSet<NodeId>> {
+    let spec = &task.service_spec;
+    if view.feature_level() < WAITING_TASKS
+        || !view.nodes().iter().any(|node| is_stock_engine(node))
+    {
+        return None;
+    }
+    unnamed_data(spec).or_else(|| path_of_image(view, spec))?;
+
+    let nodes: BTreeSet<_> = (view.nodes().iter())
+        .filter(|node| !is_stock_engine(node) && node.accepts_tasks())
+        .filter(|node| constraint::constraints_hold(node, &spec.task))
+        .map(|node| node.id)
+        .collect();
+    (!nodes.is_empty()).then_some(nodes)
+}
+
+/// Data that the next task of a service will not get.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DroppedData<'a> {
+    /// The name of the service.
+    pub service: &'a str,
+    /// The node with the stock engine.
+    pub node: NodeId,
+    /// A path in the container, or a description.
+    pub what: String,
+}
+
+/// Returns one entry for each service that is known to have such data on a stock engine.
+pub fn dropped_data(view: &State) -> Vec<DroppedData<'_>> {
+    let mut seen = BTreeSet::new();
+    let mut dropped = Vec::new();
+
+    for node in view.nodes().iter().filter(|node| is_stock_engine(node)) {
+        for task in view.tasks().on_node(node.id).filter(|task| task.is_runnable()) {
+            let spec = &task.service_spec;
+            if task.service_id.is_some_and(|id| seen.insert(id))
+                && let Some(what) = unnamed_data(spec).or_else(|| path_of_image(view, spec))
+            {
+                dropped.push(DroppedData { service: &spec.annotations.name, node: node.id, what });
+            }
+        }
+    }
+    dropped
+}
