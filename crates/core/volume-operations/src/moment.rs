@@ -3,17 +3,18 @@
 //! Nothing is stored about such a group. Its backups are those that one transaction has created on
 //! one node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::State;
 use types::backup::Method;
-use types::operation::OperationKind;
+use types::members::{is_member, stack_of};
+use types::operation::{OperationKind, Phase};
 use types::{NodeId, Operation, OperationId, Task};
 
 use crate::schedule::Subject;
 
-/// Returns `first` and the candidates that a task on `node` mounts together with it, transitively.
-/// Tasks that have ended count too, so that a group outlasts a restart.
+/// Returns `first` and the candidates that a task or a project on `node` writes together with it,
+/// transitively. Tasks that have ended count too, so that a group outlasts a restart.
 pub(crate) fn written_together(
     view: &State,
     node: NodeId,
@@ -29,13 +30,37 @@ pub(crate) fn written_together(
             .collect()
     };
 
-    // Each task links the volumes that it writes.
-    let mut links: Vec<_> = view.tasks().on_node(node).map(|task| written_by(task)).collect();
+    // Each task links the volumes that it writes, and so does each project. The members of a set
+    // take turns, so that the set keeps its quorum.
+    let mut links = Vec::new();
+    let mut projects: BTreeMap<&str, BTreeSet<Subject>> = BTreeMap::new();
+    for task in view.tasks().on_node(node) {
+        let written = written_by(task);
+        if let Some(project) = stack_of(&task.service_spec)
+            && !is_member(&task.service_spec)
+        {
+            // The node may lack the room to copy a whole project, so a retry takes less.
+            let working = written.iter().filter(|subject| !has_failed(view, subject));
+            projects.entry(project).or_default().extend(working.cloned());
+        }
+        links.push(written);
+    }
+    links.extend(projects.into_values());
+
     let mut group = BTreeSet::from([first.clone()]);
     while let Some(index) = links.iter().position(|link| !link.is_disjoint(&group)) {
         group.extend(links.swap_remove(index));
     }
     group
+}
+
+/// Returns whether the last backup of a volume has failed. A success removes that record.
+fn has_failed(view: &State, (volume, slot): &Subject) -> bool {
+    view.operations().iter().any(|operation| {
+        operation.phase == Phase::Failed
+            && (&operation.volume, operation.slot) == (volume, *slot)
+            && snapshot_trigger(operation).is_some()
+    })
 }
 
 /// Returns the active backups that capture their volumes in the same pause as `backup`, including

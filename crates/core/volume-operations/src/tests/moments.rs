@@ -15,6 +15,25 @@ impl World {
         world
     }
 
+    /// Runs a service of a project on node 2, with a volume of the same name.
+    fn add_writer(&mut self, name: &str, project: &str) {
+        let mut spec = ServiceSpec::clone(&self.task().service_spec);
+        spec.annotations = Annotations::named(name);
+        spec.annotations.labels.insert(types::naming::STACK_LABEL.to_owned(), project.to_owned());
+        spec.task.container_mut().unwrap().mounts = vec![named(name, &DAILY)];
+
+        let service = Service::new(ServiceId::random(&mut self.world.entropy), spec);
+        let mut task = Task::new(TaskId::random(&mut self.world.entropy), service.spec.clone());
+        (task.service_id, task.node_id) = (Some(service.id), Some(node(2)));
+        task.status.state = TaskState::Running;
+        let mut claim = Claim::new(ClaimId::random(&mut self.world.entropy), name, 1, node(2));
+        (claim.pinned, claim.created) = (true, true);
+
+        self.write([service.into(), task.into(), claim.into()].map(Action::Create).into());
+        self.wait(MINUTE);
+        self.finish();
+    }
+
     fn backup_of(&self, volume: &str) -> Operation {
         let mut all = self.active().into_iter();
         all.find(|one| one.volume == volume).unwrap()
@@ -85,4 +104,27 @@ fn a_snapshot_waits_for_a_busy_companion_but_not_for_long() {
             assert_eq!(world.captured_with("a"), ["a", "b"]);
         }
     }
+}
+
+#[test]
+fn the_volumes_of_a_project_on_one_node_share_a_pause_until_that_fails() {
+    let mut world = World::with(vec![named("alone", &DAILY)]);
+    for (name, project) in [("rows", "shop"), ("uploads", "shop"), ("posts", "blog")] {
+        world.add_writer(name, project);
+    }
+
+    world.wait(3 * HOUR);
+    assert_eq!(world.captured_with("rows"), ["rows", "uploads"]);
+    assert_eq!(world.captured_with("posts"), ["posts"]);
+
+    for volume in ["rows", "uploads"] {
+        world.reports(world.backup_of(volume).id, &[Phase::Failed]);
+    }
+    world.finish();
+    world.wait(HOUR);
+    assert_eq!(world.captured_with("rows"), ["rows"]);
+
+    world.finish();
+    world.wait(24 * HOUR);
+    assert_eq!(world.captured_with("rows"), ["rows", "uploads"]);
 }
