@@ -6,11 +6,13 @@
 //! after it has applied a new member. Either `poll` sees the new member, or `admit` sees the new
 //! level. See `design/upgrades.md`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{Action, State};
+use types::backup::Retention;
 use types::level::{LevelPolicy, NEWEST, POLICY_LABEL};
-use types::{NodeId, Timestamp};
+use types::{Cluster, NodeId, Target, Timestamp, defaults};
 
 /// How long all managers must support the next level before it is raised automatically. Until then,
 /// an operator can still downgrade.
@@ -103,6 +105,28 @@ impl LevelRaiser {
     }
 }
 
+/// Returns the changes that give a cluster the defaults of a new one. They belong into the
+/// transaction that raises it to the newest level, after the raise, so that an admin can undo them.
+///
+/// Stored by 0.6.0 or earlier, a target has no floor. Stored by 0.2.0, a cluster rotates no logs.
+/// Neither can be told from an admin's choice. Running tasks keep their log settings.
+pub fn missing_defaults(state: &State) -> Vec<Action> {
+    let mut actions = Vec::new();
+    if let Some(cluster) = state.cluster()
+        && cluster.spec.default_log_driver.is_none()
+    {
+        let mut cluster = Cluster::clone(cluster);
+        cluster.spec.default_log_driver = Some(Arc::new(defaults::log_rotation()));
+        actions.push(Action::Update(cluster.into()));
+    }
+
+    for target in state.targets().iter().filter(|target| target.floor.is_none()) {
+        let target = Target { floor: Some(Retention::FLOOR_DEFAULT), ..Target::clone(target) };
+        actions.push(Action::Update(target.into()));
+    }
+    actions
+}
+
 /// The error for a version that cannot read the cluster's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -129,7 +153,7 @@ pub fn admit(head: &State, known: u32) -> Result<(), TooOld> {
 mod tests {
     use cluster_state::{Draft, Step};
     use types::level::PREVIOUS;
-    use types::{Cluster, ClusterId, ClusterSpec};
+    use types::{ClusterId, ClusterSpec};
 
     use super::*;
 
@@ -156,6 +180,26 @@ mod tests {
         assert_eq!(look(1_300, Some(NEWEST + 1)), None, "silence begins the wait anew");
         assert_eq!(look(1_899, Some(NEWEST + 1)), None);
         assert_eq!(look(1_900, Some(NEWEST + 1)), Some(Action::Raise { level: NEWEST }));
+    }
+
+    #[test]
+    fn the_rise_adds_a_floor_and_log_rotation_where_none_is_set() {
+        let own_floor: Retention = "last=1".parse().unwrap();
+        for (floor, expected) in [(None, Retention::FLOOR_DEFAULT), (Some(own_floor), own_floor)] {
+            let mut world = test_state::World::at_level(PREVIOUS, 1);
+            world.edit_cluster(|cluster| cluster.spec.default_log_driver = None);
+            world.create(Target { floor, ..test_state::backup_target() });
+
+            world.apply(Step::unguarded(Action::Raise { level: NEWEST }));
+            world.commit(missing_defaults(&world.state).into_iter().map(Step::unguarded));
+
+            let state = &world.state;
+            let driver = state.cluster().unwrap().spec.default_log_driver.as_deref();
+            assert_eq!(driver, Some(&defaults::log_rotation()));
+            assert_eq!(state.targets().iter().next().unwrap().floor, Some(expected));
+            assert_eq!(state.feature_level(), NEWEST);
+            assert!(missing_defaults(state).is_empty());
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_state::{Draft, State};
 use control::{ControlError, crud};
-use leadership::level::{GRACE, LevelRaiser};
+use leadership::level::{GRACE, LevelRaiser, missing_defaults};
 use raft_store::ReplicatedStore;
 use raft_store::quorum::Quorum;
 use types::level::NEWEST;
@@ -49,12 +49,22 @@ impl Controller for FeatureLevel {
                 }
             }
 
-            let due = self.raiser.poll(draft.state(), &members, draft.state().time());
-            due.map(|raise| crud::run(draft, raise)).transpose()
+            let Some(raise) = self.raiser.poll(draft.state(), &members, draft.state().time())
+            else {
+                return Ok(false);
+            };
+
+            crud::run(draft, raise)?;
+            if draft.state().feature_level() == NEWEST {
+                for action in missing_defaults(draft.state()) {
+                    crud::run(draft, action)?;
+                }
+            }
+            Ok(true)
         };
 
         // The next pass or the next leader retries a failed write.
-        if let Ok(Some(_)) = store.write(raise).await {
+        if let Ok(true) = store.write(raise).await {
             let level = store.state().feature_level();
             tracing::info!(level, "the feature level of the cluster has risen");
         }
