@@ -12,7 +12,7 @@ use types::route::middleware::MiddlewareKey;
 use types::route::{ANY_HOST, Route, Scheme};
 
 use crate::dynamic_files::{check_tls_options, is_from_file};
-use crate::labels::{NO_PROXIES, Options, PORT_LABEL, PROXIES_LABEL, PUBLIC_LABEL, boolean, list};
+use crate::labels::{NO_PROXIES, Options, PORT_LABEL, PROXIES_LABEL, boolean, list};
 use crate::middlewares::{Chain, Failure};
 use crate::scheme::{Evidence, Listener, Reach};
 use crate::{Context, RefusedRouter, Service, Translation};
@@ -360,8 +360,6 @@ impl<'a> Translator<'a> {
 
         // The ingress redirects plain requests anyway, and a denial would also close HTTPS.
         let only_redirects = has_key(model, "redirect-scheme") && listener.is_for_plain_http();
-        let is_presumed = matches!(listener.reach(Evidence::Presumed)?, Reach::Public(_))
-            && !self.has_private_router();
 
         // Stored by 0.4.0, which asked for no evidence: such sites must stay up. A router that
         // reaches no task stays as it was too, because its denial could cover other routers.
@@ -370,7 +368,7 @@ impl<'a> Translator<'a> {
             Reach::Public(scheme) if !self.reaches_tasks(model, options, scheme) => {
                 Ok(Some(scheme))
             }
-            Reach::Public(scheme) if is_presumed || self.is_served(model, routes, scheme) => {
+            Reach::Public(scheme) if self.is_served(model, routes, scheme) => {
                 let router = model.router.clone().unwrap_or_default();
                 self.result.tolerated.push(RefusedRouter { router, cause, is_pending: false });
                 Ok(Some(scheme))
@@ -378,17 +376,6 @@ impl<'a> Translator<'a> {
             _ if only_redirects => Ok(None),
             _ => Err(cause.into()),
         }
-    }
-
-    /// Returns whether the cluster has found a router of the service to be private. Scaling its
-    /// Traefik to zero, or rolling that back to a placeholder, must not open the service.
-    fn has_private_router(&self) -> bool {
-        // A stored denial has only a text. The name of the label in it is the same in all releases.
-        self.service
-            .stored_routes
-            .iter()
-            .filter_map(crate::refusal_of)
-            .any(|refusal| refusal.cause.contains(PUBLIC_LABEL))
     }
 
     /// Returns whether stored routes serve all requests of a router already.

@@ -23,8 +23,6 @@ pub(crate) struct Listener<'a> {
 pub(crate) enum Evidence {
     /// Its port is published, or an admin declares it public.
     Required,
-    /// The same, but a placeholder counts as publishing the ports of its entry points.
-    Presumed,
     /// None. This only keeps routes that are served already.
     Waived,
 }
@@ -48,11 +46,7 @@ struct Tally {
 
 impl Evidence {
     fn is_waived_for(self, proxy: &Settings) -> bool {
-        match self {
-            Self::Required => false,
-            Self::Presumed => proxy.origin == Origin::Placeholder,
-            Self::Waived => matches!(proxy.origin, Origin::User | Origin::Placeholder),
-        }
+        self == Self::Waived && matches!(proxy.origin, Origin::User | Origin::Placeholder)
     }
 }
 
@@ -79,8 +73,7 @@ impl Listener<'_> {
 
         // A public port 80 does not make public what Traefik serves over HTTPS elsewhere.
         let needs_https = self.has_tls || !tally.has_http;
-        let keeps_old_result = is_waived && evidence == Evidence::Waived;
-        if needs_https && !tally.has_https && tally.has_private && !keeps_old_result {
+        if needs_https && !tally.has_https && tally.has_private && !is_waived {
             return Ok(Reach::Private);
         }
 

@@ -247,7 +247,7 @@ fn idle_traefik(flags: &str) -> ServiceSpec {
 }
 
 #[test]
-fn the_routers_of_a_placeholder_are_served_and_reported_until_it_proves_private() {
+fn a_placeholder_gets_no_new_router_and_its_stored_ones_are_reported() {
     let placeholder = idle_traefik("--entrypoints.tls.address=:443");
     let public = idle_traefik("--entrypoints.tls.address=:443 --swarmd.publicports=443");
     let private = idle_traefik("--entrypoints.tls.address=:0 --swarmd.publicports=");
@@ -260,7 +260,13 @@ fn the_routers_of_a_placeholder_are_served_and_reported_until_it_proves_private(
     let mut world = World::new();
     world.serve_labels();
     world.create(&ADMIN, placeholder.clone()).unwrap();
+    refused(world.create(&ADMIN, with_labels("web", &[ROUTER])), "not known to be public");
+
+    // Stored by 0.4.0, a placeholder has the routes that these steps lead to.
+    world.update(&ADMIN, "proxy", |spec| *spec = public.clone()).unwrap();
     world.create(&ADMIN, with_labels("web", &[ROUTER])).unwrap();
+    world.update(&ADMIN, "proxy", |spec| *spec = placeholder.clone()).unwrap();
+    world.update(&ADMIN, "web", |spec| scale(spec, 3)).unwrap();
     assert!(world.serves("web") && is_reported(&world));
 
     for closed in [private, placeholder] {
@@ -283,7 +289,8 @@ fn a_placeholder_whose_https_is_private_keeps_its_routes_but_gets_no_new_one() {
     // Stored by 0.4.0, `127.0.0.1:443:443` has the routes that these steps lead to.
     let mut world = World::new();
     world.serve_labels();
-    world.create(&ADMIN, with_https_on(443)).unwrap();
+    let public = idle_traefik("--entrypoints.tls.address=:443 --swarmd.publicports=443");
+    world.create(&ADMIN, public).unwrap();
     world.create(&ADMIN, with_labels("web", &[ROUTER, tls])).unwrap();
     world.update(&ADMIN, "proxy", |spec| *spec = with_https_on(0)).unwrap();
     assert!(world.serves("web"));
