@@ -5,10 +5,13 @@ use ingress_rules::rule_keys;
 use types::backup::label as backup;
 use types::container::VolumeOptions;
 use types::route::Route;
-use types::settings::escaped;
 use types::{ContainerSpec, Labels, Runtime, ServiceSpec};
 
 use super::HIDDEN;
+
+/// How the keys of the labels begin that swarmd interprets. Other tools keep passwords in theirs.
+const KNOWN_LABELS: [&str; 6] =
+    ["swarm.", "swarmd.", "swarmctl.", "traefik.", "com.docker.stack.", "com.docker.compose."];
 
 pub(super) fn hide(value: &mut String) {
     HIDDEN.clone_into(value);
@@ -18,10 +21,11 @@ pub(super) fn hide_options(options: &mut Labels) {
     options.values_mut().for_each(hide);
 }
 
-fn hide_traefik_labels(labels: &mut Labels) {
+fn hide_in_labels(labels: &mut Labels) {
     for (key, value) in labels {
         let key = key.trim().to_ascii_lowercase();
-        if ingress_traefik::is_sensitive(&key) {
+        let is_known = KNOWN_LABELS.iter().any(|prefix| key.starts_with(prefix));
+        if !is_known || ingress_traefik::is_sensitive(&key) {
             hide(value);
         } else if key.starts_with("traefik.http.") && key.ends_with(".rule") {
             *value = rule_keys::hide_in_label(value);
@@ -55,7 +59,7 @@ pub(super) fn reveal_labels(masked: &mut ServiceSpec, original: &ServiceSpec) {
 /// Hides the fields of a spec that commonly contain passwords.
 pub(super) fn without_values(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
-    hide_traefik_labels(&mut spec.annotations.labels);
+    hide_in_labels(&mut spec.annotations.labels);
     spec.options.routes.values_mut().for_each(hide_in_route);
 
     if let Some(driver) = &mut spec.task.log_driver {
@@ -91,7 +95,7 @@ fn hide_in_route(route: &mut Route) {
 
 fn hide_in_container(container: &mut ContainerSpec) {
     container.pull_options = None;
-    hide_traefik_labels(&mut container.labels);
+    hide_in_labels(&mut container.labels);
     for variable in &mut container.env {
         if let Some((name, _)) = variable.split_once('=') {
             *variable = format!("{name}={HIDDEN}");
@@ -118,10 +122,9 @@ fn hide_in_volume(volume: &mut VolumeOptions) {
         hide_options(&mut driver.options);
     }
 
-    let escaped_key = format!("{}{}", escaped::PREFIX, backup::COMMAND);
-    for key in [backup::COMMAND, &escaped_key] {
-        if let Some(command) = volume.labels.get_mut(key) {
-            hide(command);
-        }
+    // The escaped name of a setting is not a known label.
+    hide_in_labels(&mut volume.labels);
+    if let Some(command) = volume.labels.get_mut(backup::COMMAND) {
+        hide(command);
     }
 }

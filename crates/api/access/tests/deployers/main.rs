@@ -526,6 +526,22 @@ fn a_change_of_any_other_kind_is_refused() {
 }
 
 #[test]
+fn a_viewer_sees_the_keys_of_other_tools_labels_but_not_their_values() {
+    let mut world = World::new();
+    let add_labels = |spec: &mut ServiceSpec| {
+        spec.annotations.labels.insert("homepage.widget.key".into(), "hunter2".into());
+        container_mut(spec).labels.insert("caddy.basicauth".into(), "hunter2".into());
+    };
+    world.update(&ADMIN, "shop_db", add_labels).unwrap();
+
+    let seen = |who| format!("{:?}", masked(&world.state, &who));
+    let viewer = seen(Principal::Confined(BTreeSet::new()));
+    assert!(viewer.contains("homepage.widget.key") && !viewer.contains("hunter2"));
+    assert!(seen(deployer("shop")).contains("hunter2"));
+    assert!(seen(Principal::Discovery).contains("hunter2"));
+}
+
+#[test]
 fn a_masked_state_holds_only_the_readers_own_values() {
     let world = World::new();
     let seen = |who| format!("{:?}", masked(&world.state, &who));
