@@ -85,13 +85,16 @@ fn read(path: &Path) -> Option<String> {
     Some(text::decode_lossy(&fs::read(path).ok()?).into_owned())
 }
 
+/// Returns a Dockerfile without its comments, and with each instruction on one line.
+pub fn join_lines(dockerfile: &str) -> String {
+    let lines = dockerfile.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+    Vec::from_iter(lines).join("\n").replace("\\\n", " ")
+}
+
 /// Returns the sources of all `COPY` and `ADD` instructions, unless the build may read more.
 fn copied_by(dockerfile: &str) -> Option<Vec<String>> {
-    let lines = dockerfile.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-    let text = Vec::from_iter(lines).join("\n").replace("\\\n", " ");
-
     let mut sources = Vec::new();
-    for line in text.lines() {
+    for line in join_lines(dockerfile).lines() {
         let mut words = line.split_whitespace().peekable();
         let instruction = words.next().unwrap_or_default().to_ascii_uppercase();
         let flags: Vec<_> = std::iter::from_fn(|| words.next_if(|w| w.starts_with("--"))).collect();

@@ -25,7 +25,7 @@ mod spec;
 #[cfg(test)]
 mod tests;
 
-pub use build_inputs::BuildInputs;
+pub use build_inputs::{BuildInputs, join_lines};
 pub use emptied::Emptied;
 pub use error::{ComposeError, Problem};
 pub use host::{AGE_KEY_VARIABLE, Host, StoredVariable};
