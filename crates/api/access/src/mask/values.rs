@@ -4,6 +4,7 @@ use ingress_routes::rule::hide_keys;
 use ingress_rules::rule_keys;
 use types::backup::label as backup;
 use types::container::VolumeOptions;
+use types::copies::DRILL_COMMAND_LABEL;
 use types::route::Route;
 use types::{ContainerSpec, Labels, Runtime, ServiceSpec};
 
@@ -25,7 +26,7 @@ fn hide_in_labels(labels: &mut Labels) {
     for (key, value) in labels {
         let key = key.trim().to_ascii_lowercase();
         let is_known = KNOWN_LABELS.iter().any(|prefix| key.starts_with(prefix));
-        if !is_known || ingress_traefik::is_sensitive(&key) {
+        if !is_known || key == DRILL_COMMAND_LABEL || ingress_traefik::is_sensitive(&key) {
             hide(value);
         } else if key.starts_with("traefik.http.") && key.ends_with(".rule") {
             *value = rule_keys::hide_in_label(value);

@@ -24,13 +24,6 @@ pub struct Build {
     pub is_always: bool,
 }
 
-impl Build {
-    /// Returns whether only Docker gets to see the Dockerfile, because the context is a URL.
-    pub fn has_remote_dockerfile(&self) -> bool {
-        self.input.is_none() && is_remote(&self.context)
-    }
-}
-
 /// Returns the image name that `docker compose` generates for a service without an `image` key.
 pub(super) fn default_image(context: &Context<'_>, service: &str) -> String {
     format!("{}-{service}", context.project.name).to_lowercase()
@@ -81,6 +74,11 @@ fn location(context: &Context<'_>, field: &Field<'_>, text: &str) -> Result<Stri
 }
 
 impl Build {
+    /// Returns whether only Docker gets to see the Dockerfile, because the context is a URL.
+    pub fn has_remote_dockerfile(&self) -> bool {
+        self.input.is_none() && is_remote(&self.context)
+    }
+
     fn add(&mut self, flag: &str, values: impl IntoIterator<Item = String>) {
         let flags = values.into_iter().map(|value| format!("--{flag}={value}"));
         self.flags.extend(flags);
