@@ -59,6 +59,8 @@ pub struct Observed {
     pub has_resync_permit: bool,
     /// Whether the file system is mounted.
     pub is_mounted: bool,
+    /// Whether the file system has errors. Only a [`Work::Mount`] that succeeds ends that.
+    pub is_damaged: bool,
     /// The volumes whose local directories are closed to tasks on behalf of this group.
     pub guarded: BTreeSet<String>,
     /// The volumes on whose local directories the data of the group is mounted.
@@ -146,16 +148,9 @@ pub fn is_gone(order: &Order, observed: &Observed) -> bool {
 
 /// Builds the report about a copy. `error` is the cause of the last step's failure, if it failed.
 pub fn report(stored: &GroupSpec, observed: &Observed, error: String) -> CopyReport {
-    let finished = stored
-        .volumes
-        .iter()
-        .filter(|(name, member)| match member.stage {
-            MemberStage::Precopying => observed.precopied.contains(*name),
-            MemberStage::Active => observed.bound.contains(*name),
-            _ => observed.record.finished.contains(*name),
-        })
-        .map(|(name, _)| name.clone())
-        .collect();
+    // The leader places no task on a volume that is not finished, and completes no conversion.
+    let finished =
+        if observed.is_damaged { BTreeSet::new() } else { finished_volumes(stored, observed) };
 
     // A snapshot can include the memory, and with it a device that still looks current. A restored
     // copy never connects, so it asks for an empty one as an unrelated copy does.
@@ -175,8 +170,21 @@ pub fn report(stored: &GroupSpec, observed: &Observed, error: String) -> CopyRep
         usage: observed.usage,
         sequence: observed.record.sequence,
         is_restored,
-        is_damaged: false,
+        is_damaged: observed.is_damaged,
     }
+}
+
+/// Returns the volumes for which the node has done the work of their stage.
+fn finished_volumes(spec: &GroupSpec, observed: &Observed) -> BTreeSet<String> {
+    spec.volumes
+        .iter()
+        .filter(|(name, member)| match member.stage {
+            MemberStage::Precopying => observed.precopied.contains(*name),
+            MemberStage::Active => observed.bound.contains(*name),
+            _ => observed.record.finished.contains(*name),
+        })
+        .map(|(name, _)| name.clone())
+        .collect()
 }
 
 /// Returns the use of a file system to report. It keeps the `reported` one until the `measured` one

@@ -105,6 +105,25 @@ fn leaves_a_healthy_pair_alone() {
 }
 
 #[test]
+fn a_damaged_file_system_is_closed_to_tasks_and_mounted_again() {
+    for phase in [Paired, Syncing] {
+        let order = order(phase);
+        let mut seen = Observed { is_damaged: true, ..serving(Connected, UpToDate, UpToDate) };
+        let reported = report(&order.spec, &seen, String::new());
+        assert!(reported.is_damaged && reported.finished.is_empty());
+        assert_eq!(steps(&order, PRIMARY, &seen), (None, Some(Work::Unmount)));
+
+        device(&mut seen).is_frozen = true;
+        assert_eq!(work(&order, PRIMARY, &seen), None);
+
+        device(&mut seen).is_frozen = false;
+        seen.is_mounted = false;
+        seen.bound.clear();
+        assert_eq!(steps(&order, PRIMARY, &seen), (None, Some(Work::Mount)));
+    }
+}
+
+#[test]
 fn admits_only_newer_terms() {
     let (order, mut stored) = (order(Paired), order(Alone).spec);
     let store = Admission::Store { grants_resync: false };

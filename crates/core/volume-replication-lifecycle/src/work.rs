@@ -22,7 +22,7 @@ pub enum Work {
     Invalidate,
     /// Creates the file system, and sets `Record::file_system_size`.
     Format,
-    /// Mounts the file system.
+    /// Mounts the file system. If that has errors, it is checked and repaired first.
     Mount,
     /// Grows the mounted file system to its device, and sets `Record::file_system_size`.
     GrowFileSystem,
@@ -56,9 +56,9 @@ pub fn work(order: &Order, node: NodeId, observed: &Observed) -> Option<Work> {
         return None;
     }
 
-    if observed.is_mounted && !duty.serves() {
+    if observed.is_mounted && (!duty.serves() || observed.is_damaged) {
         let is_frozen = observed.device.is_some_and(|device| device.is_frozen);
-        // A deposed primary kills its containers first. In a switchover, the leader stops them.
+        // A deposed primary kills its containers first. Otherwise, the leader stops them.
         let may_unmount = duty.is_primary || observed.term.are_users_killed;
         return (may_unmount && !is_frozen).then_some(Work::Unmount);
     }

@@ -133,16 +133,19 @@ fn create_claim(
     Some(Action::Create(claim.into()))
 }
 
-/// Evicts the tasks on former primaries, and those whose volumes are about to be copied or moved.
+/// Evicts the tasks on former primaries, and those whose volumes are about to be copied, moved or
+/// checked.
 fn add_evictions(view: &State, group: &ReplicationGroup, step: &mut Step) {
     let spec = &group.spec;
+    let is_damaged =
+        view.replicated_copy(group.id, spec.primary).is_some_and(|copy| copy.is_damaged);
 
     // A task may use several of the volumes, but is evicted once.
     let mut evicted = BTreeMap::new();
     for (volume, member) in &spec.volumes {
         let must_stop_on_primary = match member.stage {
             MemberStage::Joining => spec.phase == GroupPhase::Paired,
-            MemberStage::Active => spec.phase == GroupPhase::Switching,
+            MemberStage::Active => spec.phase == GroupPhase::Switching || is_damaged,
             MemberStage::Importing | MemberStage::Leaving | MemberStage::Exporting => true,
             MemberStage::Precopying | MemberStage::Exported | MemberStage::Removing => false,
         };

@@ -234,6 +234,12 @@ impl<'a> Decision<'a> {
     /// Moves and compares a healthy pair.
     fn maintain_pair(&mut self) -> Option<ReplicationGroup> {
         let primary = self.live_primary().filter(|copy| copy.is_in_sync())?;
+
+        // A comparison would overwrite the standby's copy, which may be the intact one.
+        if primary.is_damaged {
+            return self.relocate(primary);
+        }
+
         if self.group.spec.is_verifying
             && let Some(differing_bytes) = primary.differing_bytes
         {

@@ -161,6 +161,10 @@ pub fn verify(
 ) -> Result<Step> {
     let group = find_group(view, volume)?;
     require_pair(view, group)?;
+    if view.replicated_copy(group.id, group.spec.primary).is_some_and(|copy| copy.is_damaged) {
+        let cause = "its file system is damaged, and a comparison would overwrite the other copy";
+        return Err(Refusal::new(cause, "`swarmctl alert ls` says how to repair it"));
+    }
 
     let mut next = group.clone();
     next.spec.is_verifying = true;

@@ -125,7 +125,7 @@ fn explain_unavailable(view: &State, group: &ReplicationGroup) -> Option<Refusal
     } else if primary.is_some_and(|copy| !copy.is_up_to_date() && !copy.is_primary()) {
         format!("the copy on node {name} is not known to be current")
     } else {
-        return None;
+        return explain_damage(view, group);
     };
 
     let cause = match spec.standby.filter(|node| is_restored(view, group, *node)) {
@@ -133,6 +133,28 @@ fn explain_unavailable(view: &State, group: &ReplicationGroup) -> Option<Refusal
         None => cause,
     };
     Some(Refusal::new(cause, recovery_hint(view, group)))
+}
+
+/// Why the tasks wait for a repair of the file system. A node that cannot repair it unattended
+/// reports the command as its error.
+fn explain_damage(view: &State, group: &ReplicationGroup) -> Option<Refusal> {
+    let primary = group.spec.primary;
+    let copy = last_report(view, group, Some(primary)).filter(|copy| copy.is_damaged)?;
+    let volume = group.spec.volumes.keys().next()?;
+
+    let name = view.node_name(primary);
+    let hint = if copy.is_mounted || copy.error.is_empty() {
+        format!("wait while node {name} stops the tasks and checks it, and then examine its disk")
+    } else if group.spec.phase == GroupPhase::Paired {
+        format!(
+            "first try the other copy with `swarmctl volume promote {volume}`, and then run \
+             `swarmctl volume replication verify {volume}` if that one works; if both are damaged, \
+             run `e2fsck` on the primary, or restore a backup"
+        )
+    } else {
+        format!("run that command on node {name}, or restore a backup")
+    };
+    Some(Refusal::new("its file system is damaged", hint))
 }
 
 fn is_being_rebuilt(copy: &CopyReport) -> bool {

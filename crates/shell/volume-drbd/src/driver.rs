@@ -15,6 +15,7 @@ use types::id::ReplicationGroupId;
 use types::replication::NodeReport;
 use types::{ClusterId, NodeId};
 
+use crate::damage::Damage;
 use crate::files::{Result, blocking};
 use crate::follower::{Follower, Orders, Reports};
 use crate::images::{self, ImageErrors};
@@ -210,6 +211,7 @@ impl Driver {
             executor: Some(self.config.executor.clone()),
             link: Some((node, self.config.plane.clone())),
             imports: Imports::default(),
+            damage: Damage::default(),
         });
         let mut follower =
             Follower::new((id, node), host, stored, self.copies.clone(), self.started);

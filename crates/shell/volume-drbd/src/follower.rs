@@ -323,6 +323,7 @@ impl Follower {
             has_write_permit: facts.has_write_permit,
             has_resync_permit: facts.has_resync_permit,
             is_mounted: facts.is_mounted,
+            is_damaged: facts.is_damaged,
             guarded: guarded.map(|(name, _)| name.clone()).collect(),
             bound: bound.map(|(name, _)| name.clone()).collect(),
             precopied: facts.imports.precopied.clone(),

@@ -44,6 +44,7 @@ pub(crate) struct Facts {
     pub(crate) has_write_permit: bool,
     pub(crate) has_resync_permit: bool,
     pub(crate) is_mounted: bool,
+    pub(crate) is_damaged: bool,
     /// The volumes that the node has begun to guard, and not yet released.
     pub(crate) volumes: BTreeMap<String, VolumeFacts>,
     /// What is used of the file system, or 0 if it is not mounted.

@@ -13,6 +13,7 @@ use types::{ClusterId, NodeId, SecretBytes};
 use volume_replication_lifecycle::{Control, Work};
 
 use crate::backing::DATA_FILE;
+use crate::damage::Damage;
 use crate::files::{self, Result};
 use crate::host::{Facts, Host, Job, Step};
 use crate::layout::Layout;
@@ -77,6 +78,7 @@ pub async fn release_copies(
             executor: executor.clone(),
             link: None,
             imports: Imports::default(),
+            damage: Damage::default(),
         };
         let release = async {
             if let Some(stored) = Stored::load(&machine.dirs.storage, cluster)? {

@@ -13,6 +13,7 @@
 //! | `device` | all DRBD commands, the handlers and the permits |
 //! | `backing` | the files of a copy, and their loop devices |
 //! | `file_system`, `volumes` | ext4, and the engine's volumes |
+//! | `damage` | notices and repairs errors in the file system |
 //! | `containers` | finds and kills the containers that use a group |
 //! | `layout`, `record` | the node's directories, and what it stores about a copy |
 //! | `support`, `leave` | whether the node can replicate, and what remains when it leaves |
@@ -23,6 +24,7 @@
 
 mod backing;
 mod containers;
+mod damage;
 mod device;
 mod driver;
 mod file_system;

@@ -13,6 +13,7 @@ use volume_replica::Programs;
 use volume_replication_lifecycle::{Control, Work};
 
 use crate::backing::Backing;
+use crate::damage::Damage;
 use crate::device::{Drbd, Permit, Trust};
 use crate::file_system::FileSystem;
 use crate::files::{self, Context, Result, blocking};
@@ -33,6 +34,7 @@ pub(crate) struct Machine {
     /// The node, and its data plane. A node that is leaving its cluster has neither.
     pub(crate) link: Option<(NodeId, Arc<LazyPlane>)>,
     pub(crate) imports: Imports,
+    pub(crate) damage: Damage,
 }
 
 impl Machine {
@@ -78,6 +80,7 @@ impl Machine {
             Control::Demote => {
                 let file_system = self.volumes(spec, programs).file_system;
                 file_system.remove_mount_point()?;
+                self.damage.forget();
                 drbd.demote(programs).await
             }
             Control::Resize => drbd.resize(programs).await,
@@ -131,7 +134,7 @@ impl Machine {
             Work::Format => volumes.file_system.format(programs).await,
             Work::Mount => {
                 self.imports.forget();
-                volumes.file_system.mount(programs).await
+                self.damage.repair_and_mount(&volumes.file_system, programs).await
             }
             Work::GrowFileSystem => volumes.file_system.grow(programs).await,
             Work::Unmount => volumes.unmount().await,
@@ -153,7 +156,7 @@ fn file_system(dirs: &CopyDirs, index: u32) -> FileSystem {
     FileSystem { device: Drbd::new(dirs, index).path(), mount_point: dirs.mount_point() }
 }
 
-fn observe(dirs: &CopyDirs, index: u32, imports: ImportFacts) -> Result<Facts> {
+fn observe(dirs: &CopyDirs, index: u32, imports: ImportFacts, damage: &Damage) -> Result<Facts> {
     // The permit is read before the device. In the other order, a resync that begins in between
     // would look like a copy that is in sync and cannot be overwritten.
     let has_resync_permit = Permit::Resync.exists(dirs)?;
@@ -169,6 +172,7 @@ fn observe(dirs: &CopyDirs, index: u32, imports: ImportFacts) -> Result<Facts> {
         has_write_permit: Permit::Write.exists(dirs)?,
         has_resync_permit,
         is_mounted: is_any_covered || volume_replica::is_mount_point(&dirs.mount_point()),
+        is_damaged: damage.observe(&drbd.path()),
         volumes,
         used_bytes: file_system(dirs, index).used_bytes(),
         imports,
@@ -188,7 +192,8 @@ impl Host for Machine {
         let dirs = self.dirs.clone();
         let index = spec.index;
         let imports = self.imports.observe(spec);
-        Box::pin(blocking(move || observe(&dirs, index, imports)))
+        let damage = self.damage.clone();
+        Box::pin(blocking(move || observe(&dirs, index, imports, &damage)))
     }
 
     fn store<'a>(&'a self, stored: &'a Stored) -> BoxFuture<'a, Result<()>> {

@@ -12,7 +12,7 @@ use crate::{device, layout};
 /// The programs that the steps run, by the package that has them.
 const PACKAGES: [(&str, &[&str]); 5] = [
     ("drbd-utils", &["drbdadm", "drbdmeta", "drbdsetup"]),
-    ("e2fsprogs", &["mkfs.ext4", "resize2fs"]),
+    ("e2fsprogs", &["dumpe2fs", "e2fsck", "mkfs.ext4", "resize2fs"]),
     ("util-linux and mount", &["losetup", "mount", "umount"]),
     ("coreutils", &["cp", "du", "mkdir", "mv", "rm", "sync", "touch"]),
     ("kmod", &["modinfo", "modprobe"]),

@@ -90,10 +90,21 @@ impl Programs {
         outcome(name, output)
     }
 
-    /// Like [`Self::run`], but ignores the program's exit status.
-    pub(crate) async fn output_of(&self, name: &str, args: &[Arg<'_>]) -> Result<String> {
+    /// Runs a program whose exit status the caller interprets.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub async fn output(&self, name: &str, args: &[Arg<'_>]) -> Result<Output> {
         let output = self.command(name, args)?.output().await;
-        let output = output.map_err(|error| format!("cannot run {name}: {error}"))?;
+        output.map_err(|error| format!("cannot run {name}: {error}"))
+    }
+
+    /// Like [`Self::run`], but ignores the program's exit status.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub async fn output_of(&self, name: &str, args: &[Arg<'_>]) -> Result<String> {
+        let output = self.output(name, args).await?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 

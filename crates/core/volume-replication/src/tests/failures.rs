@@ -94,6 +94,32 @@ fn a_full_disk_of_the_standby_is_a_problem_but_the_failover_is_tried() {
 }
 
 #[test]
+fn a_damaged_file_system_makes_the_volume_unavailable_and_stops_its_task() {
+    let (mut world, task) = paired();
+
+    report_copy(&mut world, 2, |copy| copy.is_damaged = true);
+    assert!(world.task(task).is_runnable(), "only the primary has the file system");
+
+    report_copy(&mut world, 1, |copy| copy.is_damaged = true);
+    assert!(!world.task(task).is_runnable());
+    assert_eq!((state(&world), phase(&world)), (ReplicationState::Unavailable, GroupPhase::Paired));
+    assert_has(&problem(&world), "its file system is damaged; wait while node n1 stops the tasks");
+
+    report_copy(&mut world, 1, |copy| {
+        (copy.is_damaged, copy.is_mounted) = (true, false);
+        copy.error = "run e2fsck".to_owned();
+    });
+    assert_has(&problem(&world), "node n1 reports: run e2fsck; first try the other copy");
+
+    wait(&mut world, 31 * 24 * 60 * MINUTE);
+    assert!(!group(&world).spec.is_verifying, "the other copy may be the intact one");
+    assert!(crate::verify(&world.state, "data", world.now, &mut world.entropy).is_err());
+
+    report_copy(&mut world, 1, |_| {});
+    assert_eq!(state(&world), ReplicationState::Replicated);
+}
+
+#[test]
 fn a_standby_that_is_behind_never_takes_over() {
     let (mut outdated, _) = paired();
     report_copy(&mut outdated, 2, |copy| device(copy).disk = DiskState::Outdated);

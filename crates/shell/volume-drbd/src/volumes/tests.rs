@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::backing::Backing;
+use crate::damage::Damage;
 use crate::testing;
 
 type Call<'a, T> = BoxFuture<'a, std::result::Result<T, ExecError>>;
@@ -320,4 +321,71 @@ async fn all_processes_of_a_container_are_killed_without_the_engine() {
     assert_eq!((killed, signals), (Ok(()), [Some(9); 2]));
     assert_eq!(rig.state(), Some((true, false)));
     volumes.unmount().await.unwrap();
+}
+
+impl Rig {
+    /// Edits the unmounted file system.
+    async fn debugfs(&self, request: &str) {
+        self.programs.run("debugfs", &[&"-wR", &request, &self.device]).await.unwrap();
+    }
+
+    async fn mount_checked(&self, damage: &Damage) -> Result<()> {
+        let file_system = self.volumes().file_system;
+        damage.repair_and_mount(&file_system, &self.programs).await
+    }
+}
+
+#[tokio::test]
+async fn an_error_of_the_file_system_is_noticed_and_repaired_also_by_another_node() {
+    let Some(rig) = Rig::new().await else { return };
+    rig.add("db", "kept");
+    rig.serve().await;
+    let damage = Damage::default();
+    assert!(!damage.observe(&rig.device));
+
+    // Databases keep deleted files open.
+    let deleted = [(); 3].map(|()| tempfile::tempfile_in(rig.data("db")).unwrap());
+    rig.programs.sync(&rig.data("db")).await.unwrap();
+
+    let entry = Path::new("/sys/fs/ext4").join(rig.device.file_name().unwrap());
+    fs::write(entry.join("trigger_fs_error"), "test").unwrap();
+    assert!(fs::write(rig.data("db").join("more"), "").is_err());
+    assert!(damage.observe(&rig.device));
+
+    drop(deleted);
+    rig.volumes().unmount().await.unwrap();
+    assert!(damage.observe(&rig.device), "it lasts until the repair");
+
+    let unaware = Damage::default();
+    rig.mount_checked(&unaware).await.unwrap();
+    rig.volumes().bind("db").await.unwrap();
+    assert!(!unaware.observe(&rig.device));
+    assert_eq!(rig.rows("db"), "kept");
+    fs::write(rig.data("db").join("more"), "").unwrap();
+}
+
+#[tokio::test]
+async fn damage_that_needs_an_operator_keeps_the_file_system_unmounted_until_its_repair() {
+    // `e2fsck -p` would delete the name of the first, and the journal of the second.
+    let lost_file = ["clri /volumes/db/_data/rows", "ssv state 3"];
+    for requests in [&lost_file[..], &["set_bg 0 inode_table 0"]] {
+        let Some(rig) = Rig::new().await else { return };
+        rig.add("db", "kept");
+        rig.serve().await;
+        rig.volumes().unmount().await.unwrap();
+        for request in requests {
+            rig.debugfs(request).await;
+        }
+
+        let damage = Damage::default();
+        for _ in 0..2 {
+            let refused = rig.mount_checked(&damage).await.unwrap_err();
+            assert!(refused.contains("waits for `e2fsck -f /dev/loop"), "{requests:?}: {refused}");
+            assert!(damage.observe(&rig.device) && !rig.volumes().file_system.is_mounted());
+        }
+
+        rig.programs.output("e2fsck", &[&"-fy", &rig.device]).await.unwrap();
+        rig.mount_checked(&damage).await.unwrap();
+        assert!(!damage.observe(&rig.device), "{requests:?}");
+    }
 }

@@ -6,6 +6,7 @@ use types::id::ReplicationGroupId;
 use super::Fleet;
 use crate::Snapshot;
 use crate::drbd::{Block, Drbd};
+use crate::machine::Replica;
 
 impl Fleet {
     /// Kills a node's daemon. DRBD and the tasks keep running.
@@ -19,6 +20,13 @@ impl Fleet {
     pub fn cut_power(&mut self, node: NodeId) {
         if let Some(machine) = self.machines.get_mut(&node) {
             machine.cut_power(&mut self.shared);
+        }
+    }
+
+    /// Lets the file systems that a node has mounted find an error.
+    pub fn damage_file_systems(&mut self, node: NodeId) {
+        if let Some(machine) = self.machines.get_mut(&node) {
+            machine.replicas.values_mut().for_each(Replica::damage);
         }
     }
 

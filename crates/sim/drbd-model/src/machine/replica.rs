@@ -59,6 +59,8 @@ pub(crate) struct Replica {
     pub(super) is_mounted: bool,
     /// Whether the mounted file system fails all I/O.
     pub(super) is_shut_down: bool,
+    /// Whether the mounted file system has found an error, and takes no writes until its repair.
+    pub(super) is_damaged: bool,
     /// Whether another group has the device number.
     pub(super) is_index_taken: bool,
     pub(super) is_gone: bool,
@@ -86,6 +88,7 @@ impl Replica {
             exported: BTreeMap::new(),
             is_mounted: false,
             is_shut_down: false,
+            is_damaged: false,
             is_index_taken: false,
             is_gone: false,
             is_hung: false,
@@ -97,6 +100,12 @@ impl Replica {
     /// The device number, if the device is configured.
     pub(super) fn index(&self) -> Option<u32> {
         self.drbd.state().and(self.spec.as_ref()).map(|s| s.index)
+    }
+
+    /// Lets the file system find an error, if it is mounted.
+    pub(crate) fn damage(&mut self) {
+        self.is_damaged |= self.is_mounted;
+        self.wake();
     }
 
     pub(super) fn wake(&mut self) {
@@ -134,6 +143,7 @@ impl Replica {
             if writer.target == Target::ReplicationGroup(self.id)
                 && writer.pending.len() < PENDING_MAX
                 && !self.is_shut_down
+                && !self.is_damaged
                 && !shared.is_quiet
                 && shared.dice.one_in(WRITE_PERIOD)
             {
@@ -181,6 +191,7 @@ impl Replica {
             has_write_permit: self.drbd.permits.write,
             has_resync_permit: self.drbd.permits.resync,
             is_mounted: self.is_mounted,
+            is_damaged: self.is_damaged,
             guarded: guarded.map(|(name, _)| name.clone()).collect(),
             bound: bound.map(|(name, _)| name.clone()).collect(),
             precopied: self.daemon.precopied.clone(),

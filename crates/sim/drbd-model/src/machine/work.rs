@@ -186,7 +186,7 @@ impl Replica {
                 self.is_shut_down = self.is_mounted;
                 return Err("input/output error");
             }
-            Work::Mount => self.is_mounted = true,
+            Work::Mount => (self.is_mounted, self.is_damaged) = (true, false),
             Work::Bind(name) => {
                 let volume = engine.volumes.get_mut(name);
                 let volume = volume.filter(|volume| volume.guard == Some(self.id));

@@ -86,6 +86,25 @@ pub(crate) fn check(bug: Bug, case: fn(&mut Pair) -> Verdict) {
 }
 
 #[test]
+fn a_damaged_file_system_serves_again_also_if_a_node_is_lost_during_its_repair() {
+    for seed in 0..SEEDS {
+        let mut pair = Pair::new(seed, None);
+        let primary = pair.world.hosts[pair.primary].id;
+        pair.world.fleet.damage_file_systems(primary);
+        assert_eq!(pair.world.wait(3 * seed, |_| false), Ok(false));
+
+        match seed {
+            0 | 1 => {}
+            2 => pair.world.cut_power(pair.primary, u64::MAX),
+            _ => pair.world.cut_power(pair.standby, u64::MAX),
+        }
+        assert_eq!(pair.pass(2), Ok(()));
+        assert_eq!(pair.world.is_serving(60), Ok(true), "seed {seed}");
+        assert_eq!(pair.heal(), Ok(()));
+    }
+}
+
+#[test]
 fn keeps_tasks_off_a_standby_that_disconnected_without_force() {
     check(Bug::PromoteOutdated, |pair| {
         pair.silence_primary();
