@@ -25,6 +25,7 @@ mod control;
 mod sequence;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod work;
 
 use std::collections::BTreeSet;
@@ -36,13 +37,11 @@ use types::replication::{
 
 pub use self::control::{Control, control};
 pub use self::sequence::WriteWatch;
+pub use self::usage::UseWatch;
 pub use self::work::{Work, work};
 
 /// After this many refused connections in a term, the node reports that the copies are unrelated.
 const REFUSALS_MAX: u32 = 3;
-
-/// The use of a file system is reported again when it has changed by this fraction of the size.
-const USE_STEPS: u64 = 32;
 
 /// What a node knows about its copy of a group. None of it is read from the group's file system.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -185,15 +184,6 @@ fn finished_volumes(spec: &GroupSpec, observed: &Observed) -> BTreeSet<String> {
         })
         .map(|(name, _)| name.clone())
         .collect()
-}
-
-/// Returns the use of a file system to report. It keeps the `reported` one until the `measured` one
-/// differs enough, because each change is a write to the cluster state.
-pub fn settle_use(spec: &GroupSpec, reported: u64, measured: u64) -> u64 {
-    if !spec.grows() || measured == 0 {
-        return 0;
-    }
-    if reported.abs_diff(measured) < spec.usable_size / USE_STEPS { reported } else { measured }
 }
 
 impl Record {

@@ -1,6 +1,7 @@
 //! The rules of single steps. `drbd-model` runs whole sequences of them under faults.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use types::id::ReplicationGroupId;
 use types::replication::DiskState::{
@@ -307,14 +308,50 @@ fn a_volume_is_copied_beside_its_tasks_once_there_is_space_and_stays_open_to_the
     assert!(report(&order.spec, &seen, String::new()).finished.is_empty());
 }
 
-#[test]
-fn the_use_is_reported_in_steps_and_only_for_a_group_that_grows() {
-    let mut spec = order(Paired).spec;
-    assert_eq!(settle_use(&spec, 0, 40), 0);
-
+fn growing(stage: MemberStage) -> GroupSpec {
+    let mut spec = order_with(Paired, stage).spec;
     spec.volumes.values_mut().for_each(|member| member.grows = true);
-    let reported = [41, 42, 38, 0].map(|measured| settle_use(&spec, 40, measured));
-    assert_eq!(reported, [40, 42, 38, 0]);
+    spec
+}
+
+/// Returns the use and the rise that are reported after a measurement at a second.
+fn measure(watch: &mut UseWatch, spec: &GroupSpec, second: u64, used: u64) -> (u64, u64) {
+    watch.measure(spec, used, 0, Duration::from_secs(second));
+    let Usage { used, rise, .. } = watch.usage(0);
+    (used, rise)
+}
+
+#[test]
+fn the_use_is_reported_in_steps_and_only_of_a_group_that_grows() {
+    let mut watch = UseWatch::default();
+    assert_eq!(measure(&mut watch, &order(Paired).spec, 0, 40), (0, 0));
+
+    let spec = growing(MemberStage::Active);
+    let reported = [40, 41, 42, 38, 0].map(|used| measure(&mut watch, &spec, 0, used).0);
+    assert_eq!(reported, [40, 40, 42, 38, 0]);
+}
+
+#[test]
+fn the_rise_is_that_of_the_last_ten_seconds_or_what_a_restore_announces() {
+    let mut watch = UseWatch::default();
+    let spec = growing(MemberStage::Active);
+
+    let history = [(0, 10), (5, 20), (10, 30), (15, 30), (21, 30)];
+    let rises = history.map(|(second, used)| measure(&mut watch, &spec, second, used).1);
+    assert_eq!(rises, [0, 10, 20, 10, 0]);
+
+    watch.measure(&spec, 30, 500, Duration::from_secs(22));
+    assert_eq!(watch.usage(0).rise, 500);
+}
+
+#[test]
+fn the_copy_of_a_conversion_is_no_rise() {
+    let mut watch = UseWatch::default();
+    for (second, used) in [(0, 10), (1, 30)] {
+        assert_eq!(measure(&mut watch, &growing(MemberStage::Importing), second, used), (used, 0));
+    }
+
+    assert_eq!(measure(&mut watch, &growing(MemberStage::Active), 2, 40), (40, 0));
 }
 
 #[test]

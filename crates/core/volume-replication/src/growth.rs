@@ -1,9 +1,10 @@
 //! The size of a group whose volumes have no stated size.
 //!
-//! The group starts small, and its primary reports what the data takes. It then grows to twice the
-//! data of a conversion, and doubles whenever less than a third is free. Both disks and the quota
-//! of its stack limit each step. A step only raises the size in the spec: `members` lets the file
-//! system use it once both nodes have allocated it. See `design/replicated-volumes.md`.
+//! The group starts small, and its primary reports what the data takes, and how fast that rises. It
+//! then grows to twice the data of a conversion, and doubles whenever less than a third is free, or
+//! is about to be. Both disks and the quota of its stack limit each step. A step only raises the
+//! size in the spec: `members` lets the file system use it once both nodes have allocated it. See
+//! `design/replicated-volumes.md`.
 
 use cluster_state::State;
 use types::NodeId;
@@ -17,8 +18,12 @@ use crate::{Refusal, quota};
 
 const MIB: u64 = 1 << 20;
 
-/// The size of a new group, if its nodes have twice as much room.
-const START: u64 = 5 << 30;
+/// The size of a new group on ordinary disks. It takes the writes of a few seconds, which is how
+/// long a growth needs.
+const START: u64 = 1 << 30;
+
+/// The size of a new group on the largest disks.
+const START_MAX: u64 = 5 << 30;
 
 /// The size of a new group on the fullest disks that are accepted.
 pub(crate) const START_MIN: u64 = 256 * MIB;
@@ -55,13 +60,19 @@ pub fn plan_growing_group(
 
     // Nodes with plenty of room are preferred, because the size of the data is not known yet.
     let with_room = |room| choose_pair_for(view, colocated, Need::growing(stated + room));
-    let nodes =
-        with_room(2 * START).or_else(|_| with_room(START / 2)).or_else(|_| with_room(START_MIN))?;
+    let nodes = with_room(2 * START_MAX)
+        .or_else(|_| with_room(START_MAX / 2))
+        .or_else(|_| with_room(START_MIN))?;
 
-    // The other half is left for the other groups of a project.
     let available = nodes.iter().map(|node| room(view, *node)).fold(quota, u64::min);
-    let start = (available.saturating_sub(stated) / 2).clamp(START_MIN, START);
-    Ok(GroupPlan { nodes, size: stated + start / MIB * MIB })
+    Ok(GroupPlan { nodes, size: stated + first_size(available.saturating_sub(stated)) })
+}
+
+/// Returns the size of an empty group. Its space is allocated in full and never returned, so most
+/// of what is available stays for the groups that turn out to need it.
+fn first_size(available: u64) -> u64 {
+    let size = (available / 32).max(START).min(available / 8);
+    size.clamp(START_MIN, START_MAX) / MIB * MIB
 }
 
 /// A lack of space in a group.
@@ -97,12 +108,12 @@ fn usage(view: &State, group: &ReplicationGroup) -> Usage {
 
     // A report is bounded, so that no arithmetic on it overflows.
     let Usage { used, rise, needed } = usage.unwrap_or_default();
-    Usage { used: used.min(spec.size), rise: rise.min(spec.size), needed: needed.min(2 * SIZE_MAX) }
+    Usage { used: used.min(spec.size), rise: rise.min(SIZE_MAX), needed: needed.min(2 * SIZE_MAX) }
 }
 
 fn shortage(view: &State, group: &ReplicationGroup) -> Option<Shortage> {
     let spec = &group.spec;
-    let Usage { used, needed, .. } = usage(view, group);
+    let Usage { used, rise, needed } = usage(view, group);
     let least = spec.size + STEP_MIN;
     if !spec.grows() {
         return None;
@@ -124,7 +135,16 @@ fn shortage(view: &State, group: &ReplicationGroup) -> Option<Shortage> {
     if 2 * needed > spec.size + spec.size / 8 {
         return Some(Shortage { wanted: 2 * needed, least });
     }
-    is_filling(used, spec.size).then_some(Shortage { wanted: 2 * spec.size, least })
+
+    let expected = used + rise;
+    let wanted = (2 * spec.size).max(expected / 2 * 3 + STEP_MIN);
+    if is_filling(used, spec.size) {
+        return Some(Shortage { wanted, least });
+    }
+
+    // What is only expected takes no space unless it would then fit.
+    let least = least.max(expected + expected / 8);
+    is_filling(expected, spec.size).then_some(Shortage { wanted, least })
 }
 
 /// Whether less than a third is free.
@@ -167,6 +187,23 @@ pub(crate) fn advance(view: &State, group: &ReplicationGroup) -> Option<Replicat
     let mut next = group.clone();
     next.spec.size = wanted.max(least).min(available) / MIB * MIB;
     Some(next)
+}
+
+/// Returns the nodes whose disks keep a group from growing, although less than a sixth of it is
+/// free. By then, they have removed their unused images.
+pub fn nodes_without_room(view: &State) -> impl Iterator<Item = NodeId> {
+    view.replication_groups().iter().filter_map(move |group| {
+        let is_urgent = usage(view, group).used > group.spec.size / 6 * 5;
+        if !is_urgent {
+            return None;
+        }
+
+        let least = shortage(view, group)?.least;
+        match limit(view, group) {
+            Limit { size, cause: LimitCause::Disk(node) } if size < least => Some(node),
+            _ => None,
+        }
+    })
 }
 
 /// Why the data of a conversion does not fit into its group, and never will by itself.

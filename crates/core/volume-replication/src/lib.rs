@@ -38,7 +38,7 @@ mod timer;
 
 pub use conversion::{Conversion, conversion_of, delays_first_start, single_copy};
 pub use creation::{GroupPlan, creation_obstacle};
-pub use growth::plan_growing_group;
+pub use growth::{nodes_without_room, plan_growing_group};
 pub use keeper::ReplicationKeeper;
 pub use nodes::{orders, report};
 pub use placement::{choose_pair, failover_obstacle, full_standby_disk, lacks_space};

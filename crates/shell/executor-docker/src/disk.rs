@@ -99,7 +99,7 @@ async fn watch_engine(
 
         let images = containerd_root(&info).await.unwrap_or_else(|| root.clone());
         if is_short(images.clone(), COLLECT_BELOW).await {
-            pulled.collect(&engine, || is_short(images.clone(), COLLECT_UNTIL)).await;
+            pulled.collect(&engine, &[], || is_short(images.clone(), COLLECT_UNTIL)).await;
         }
 
         let volumes = root.join("volumes");
@@ -168,6 +168,23 @@ fn coarse_room(room: u64, reported: Option<u64>) -> u64 {
 
 pub(crate) async fn is_short(dir: PathBuf, percent: u64) -> bool {
     matches!(spawn_blocking(move || shortage(&dir, percent, SIZE_MAX)).await, Ok(Some(_)))
+}
+
+/// Whether less than `percent` of a whole disk is free, however large that is.
+pub(crate) async fn lacks_bytes(dir: PathBuf, percent: u64) -> bool {
+    matches!(spawn_blocking(move || bytes_above(&dir, percent)).await, Ok(Some(0)))
+}
+
+/// Whether the engine's images are on the disk of a directory.
+pub(crate) async fn holds_images(info: &SystemInfo, dir: &Path) -> bool {
+    let root = || info.docker_root_dir.as_ref().map(PathBuf::from);
+    let Some(images) = containerd_root(info).await.or_else(root) else {
+        return false;
+    };
+
+    let paths = [images, dir.to_owned()];
+    let devices = spawn_blocking(move || paths.map(|path| path.metadata().ok().map(|m| m.dev())));
+    matches!(devices.await, Ok([Some(first), Some(second)]) if first == second)
 }
 
 /// Returns the directory of the images if the engine uses the containerd image store.

@@ -70,7 +70,7 @@ pub(crate) struct Images {
     pub(crate) loader: crate::stored_images::Loader,
     /// The file with the node's own registry credentials.
     pub(crate) registry_config: OnceLock<std::path::PathBuf>,
-    pulled: Arc<PulledImages>,
+    pub(crate) pulled: Arc<PulledImages>,
     pub(crate) unsynced: UnsyncedImages,
 }
 

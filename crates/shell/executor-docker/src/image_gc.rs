@@ -73,7 +73,7 @@ impl PulledImages {
         let before = inspect(engine, reference).await;
         if let Err(error) = pull.await {
             let is_full = error.to_string().contains(NO_SPACE);
-            if is_full && self.collect(engine, || std::future::ready(true)).await > 0 {
+            if is_full && self.collect(engine, &[], || std::future::ready(true)).await > 0 {
                 return Err(ExecError::retry(format!(
                     "the disk was too full for image {reference:?}; retrying after removing \
                      unused images"
@@ -93,15 +93,16 @@ impl PulledImages {
         Ok(())
     }
 
-    /// Removes images that no container uses, oldest first, for as long as space is short. Returns
-    /// how many it has removed.
+    /// Removes images that no container uses and that are not `kept`, oldest first, for as long as
+    /// space is short. Returns how many it has removed.
     pub(crate) async fn collect<F: Future<Output = bool>>(
         &self,
         engine: &Engine,
+        kept: &[String],
         is_short: impl Fn() -> F,
     ) -> usize {
         let mut images = self.images.lock().await;
-        if images.is_empty() {
+        if images.is_empty() || !is_short().await {
             return 0;
         }
 
@@ -109,8 +110,15 @@ impl PulledImages {
         let Ok(containers) = engine.docker().list_containers(Some(options)).await else {
             return 0;
         };
-        let used: BTreeSet<_> =
+        let mut used: BTreeSet<_> =
             containers.into_iter().filter_map(|container| container.image_id).collect();
+        for name in kept {
+            let Ok(found) = inspect(engine, name).await else {
+                return 0;
+            };
+            used.extend(found.map(|image| image.id));
+        }
+
         let is_new = |image: &Image| image.pulled_at.elapsed().is_ok_and(|age| age < AGE_MIN);
         let unused: Vec<_> = images
             .iter()

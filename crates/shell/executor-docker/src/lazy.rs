@@ -1,5 +1,6 @@
 //! A Docker executor that connects lazily, for a node that starts before its engine.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -308,6 +309,18 @@ impl EngineAccess for LazyDockerExecutor {
         match self.connected.get() {
             Some(docker) => docker.description_changed(),
             None => Box::pin(std::future::pending()),
+        }
+    }
+
+    fn free_space<'a>(
+        &'a self,
+        dir: &'a Path,
+        percent: u64,
+        kept: &'a [String],
+    ) -> BoxFuture<'a, ()> {
+        match self.connected.get() {
+            Some(docker) => docker.free_space(dir, percent, kept),
+            None => Box::pin(std::future::ready(())),
         }
     }
 

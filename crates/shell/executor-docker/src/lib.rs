@@ -45,7 +45,7 @@ mod tasks;
 mod time;
 mod volumes;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dataplane::{LazyPlane, PLUGIN_DIR};
@@ -404,6 +404,22 @@ impl EngineAccess for DockerExecutor {
                 () = self.stalls.changed() => {}
                 // The outage of a stopped engine counts from the first description that fails.
                 () = tasks.events_ended.notified() => {}
+            }
+        })
+    }
+
+    fn free_space<'a>(
+        &'a self,
+        dir: &'a Path,
+        percent: u64,
+        kept: &'a [String],
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Some(info) = self.lifecycle.last_info()
+                && disk::holds_images(&info, dir).await
+            {
+                let is_short = || disk::lacks_bytes(dir.to_owned(), percent);
+                self.lifecycle.images.pulled.collect(&self.engine, kept, is_short).await;
             }
         })
     }

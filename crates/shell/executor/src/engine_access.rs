@@ -1,6 +1,7 @@
 //! Forwarding of clients' Engine API requests, and network attachments of standalone containers.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -65,6 +66,15 @@ pub trait EngineAccess: Send + Sync {
 
     /// Completes when the node's description may have changed, and should be refreshed at once.
     fn description_changed(&self) -> BoxFuture<'_, ()>;
+
+    /// Removes the unused images that this node has pulled, except for the `kept` ones, until
+    /// `percent` of the disk of `dir` is free. Does nothing if the images are on another disk.
+    fn free_space<'a>(
+        &'a self,
+        dir: &'a Path,
+        percent: u64,
+        kept: &'a [String],
+    ) -> BoxFuture<'a, ()>;
 
     /// Returns the proxy for clients' requests, or `None` until the engine has been reached.
     fn proxy(&self) -> Option<Arc<dyn EngineProxy>>;

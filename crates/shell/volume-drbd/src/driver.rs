@@ -9,7 +9,7 @@ use dataplane::LazyPlane;
 use executor::{BoxFuture, Executor};
 use tokio::sync::watch;
 use tokio::task::{self, JoinSet};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::transport::Channel;
 use types::id::ReplicationGroupId;
 use types::replication::NodeReport;
@@ -28,6 +28,9 @@ use crate::{backing, support};
 
 /// The interval at which the node checks whether it can replicate, and its free space.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
+
+/// The same for the room of a node with a group that grows, because a growth may wait for it.
+const ROOM_PERIOD: Duration = Duration::from_secs(2);
 
 /// The same while the node starts, when its engine and its data plane may not be ready.
 const FIRST_CHECKS: backoff::Backoff = backoff::Backoff::new(Duration::from_secs(1), CHECK_PERIOD);
@@ -96,8 +99,14 @@ pub async fn run(config: Config) -> ! {
     let orders = watch::Sender::default();
     let report = watch::Sender::default();
     let reports = report.subscribe();
+    let layout = Layout::new(&config.state_dir, cluster);
+
+    let executor = config.executor.clone();
+    let storage = layout.storage.clone();
+    let room = images::keep_room(&*executor, &storage, orders.subscribe(), images.subscribe());
+
     let driver = Driver {
-        layout: Layout::new(&config.state_dir, cluster),
+        layout,
         config,
         orders: orders.subscribe(),
         copies: watch::Sender::default(),
@@ -117,6 +126,7 @@ pub async fn run(config: Config) -> ! {
         never = Box::pin(driver.run()) => never,
         never = Box::pin(session.run(channels)) => never,
         never = Box::pin(images::keep(wanted_images, errors, fetch)) => never,
+        never = Box::pin(room) => never,
     }
 }
 
@@ -129,7 +139,7 @@ impl Driver {
         // A report without a copy would tell the leader that the copy is gone.
         while let Err(error) = self.adopt_stored().await {
             tracing::warn!(error, "cannot list the copies of replicated volumes");
-            tokio::time::sleep(CHECK_PERIOD).await;
+            sleep(CHECK_PERIOD).await;
         }
 
         loop {
@@ -141,6 +151,11 @@ impl Driver {
             self.follow_ordered().await;
             let mut current = copies.borrow_and_update().clone();
             self.add_image_errors(&mut current);
+
+            let may_grow = current.values().any(|copy| copy.spec.grows());
+            if may_grow {
+                self.room_bytes = settle_below(self.room_bytes, self.measure(backing::room_bytes));
+            }
             self.publish(current);
 
             tokio::select! {
@@ -152,6 +167,7 @@ impl Driver {
                     self.followed.remove(&id);
                 }
                 () = sleep_until(next_check) => {}
+                () = sleep(ROOM_PERIOD), if may_grow => {}
             }
         }
     }

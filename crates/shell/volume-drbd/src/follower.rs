@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use types::NodeId;
 use types::id::ReplicationGroupId;
-use types::replication::{CopyReport, GroupPhase, GroupSpec, LinkState, MemberStage, Order, Usage};
+use types::replication::{CopyReport, GroupPhase, GroupSpec, LinkState, MemberStage, Order};
 use volume_replication_lifecycle::{
-    self as lifecycle, Admission, Control, Observed, TermProgress, Work, WriteWatch,
+    self as lifecycle, Admission, Control, Observed, TermProgress, UseWatch, Work, WriteWatch,
 };
 
 use self::lane::Lane;
@@ -57,8 +57,7 @@ pub(crate) struct Follower {
     /// When the driver started. All followers measure the periods of their sequence numbers from
     /// it.
     started: Instant,
-    /// The use of the file system that was last reported.
-    used_bytes: u64,
+    space: UseWatch,
     /// The attempts to store the spec of a term.
     admission: Lane<u64>,
     control: Lane<Control>,
@@ -91,7 +90,7 @@ impl Follower {
             connected_at: None,
             writes: WriteWatch::default(),
             started,
-            used_bytes: 0,
+            space: UseWatch::default(),
             admission: Lane::new(id),
             control: Lane::new(id),
             work: Lane::new(id),
@@ -246,8 +245,8 @@ impl Follower {
         let (report, observed) = match facts {
             Ok(facts) => {
                 self.watch_comparison(&facts);
-                self.used_bytes =
-                    lifecycle::settle_use(&stored.spec, self.used_bytes, facts.used_bytes);
+                let now = self.started.elapsed();
+                self.space.measure(&stored.spec, facts.used_bytes, facts.announced_bytes, now);
                 let observed = self.interpret(&stored, &facts);
                 let errors = [&self.admission.error, &self.control.error, &self.work.error];
                 let error =
@@ -327,7 +326,7 @@ impl Follower {
             guarded: guarded.map(|(name, _)| name.clone()).collect(),
             bound: bound.map(|(name, _)| name.clone()).collect(),
             precopied: facts.imports.precopied.clone(),
-            usage: Usage { used: self.used_bytes, rise: 0, needed: facts.imports.needed_bytes },
+            usage: self.space.usage(facts.imports.needed_bytes),
             is_busy: self.running.is_some(),
             term: self.term,
         }

@@ -49,6 +49,8 @@ pub(crate) struct Facts {
     pub(crate) volumes: BTreeMap<String, VolumeFacts>,
     /// What is used of the file system, or 0 if it is not mounted.
     pub(crate) used_bytes: u64,
+    /// What restores are about to write to it.
+    pub(crate) announced_bytes: u64,
     pub(crate) imports: ImportFacts,
 }
 

@@ -3,12 +3,15 @@
 //! A pull can take far longer than all other steps of a failover, and its registry may be down by
 //! then. An image that cannot be fetched is reported with the node's copy, so that it becomes a
 //! problem while the primary still runs.
+//!
+//! Images that nothing needs give way to the growth of the copies.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use backoff::Backoff;
-use executor::BoxFuture;
+use executor::{BoxFuture, Executor};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use types::ContainerSpec;
@@ -17,12 +20,18 @@ use types::id::ReplicationGroupId;
 use wire::swarm::v1::StandbyImage;
 
 use crate::files::Result;
+use crate::follower::Orders;
 
 /// How often the node checks that it still has the images. A user may have pruned them.
 const CHECK_PERIOD: Duration = Duration::from_secs(60 * 60);
 
 /// The delay after a failure. It grows large because registries limit the rate of pulls.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(10 * 60));
+
+/// A group grows only while a fifth of the disk stays free, so unused images go earlier.
+const FREE_PERCENT: u64 = 25;
+
+const SPACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Why the node lacks an image, for each group that needs one.
 pub(crate) type ImageErrors = BTreeMap<ReplicationGroupId, String>;
@@ -50,6 +59,27 @@ pub(crate) async fn keep<'a>(
                 retry.reset();
                 errors.send_if_modified(|known| !std::mem::take(known).is_empty());
             }
+        }
+    }
+}
+
+/// Removes unused images whenever they take the room of a group that grows, until the future is
+/// dropped. `storage` has the copies.
+pub(crate) async fn keep_room(
+    executor: &dyn Executor,
+    storage: &Path,
+    orders: watch::Receiver<Orders>,
+    wanted: watch::Receiver<Vec<StandbyImage>>,
+) -> ! {
+    loop {
+        sleep(SPACE_PERIOD).await;
+
+        // The orders arrive after the list of images, so that is known by then.
+        let may_grow =
+            orders.borrow().values().any(|order| order.spec.grows() && !order.is_obsolete);
+        if may_grow && let Some(engine) = executor.engine() {
+            let kept: Vec<_> = wanted.borrow().iter().map(|image| image.name.clone()).collect();
+            engine.free_space(storage, FREE_PERCENT, &kept).await;
         }
     }
 }

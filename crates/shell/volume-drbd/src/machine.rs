@@ -175,6 +175,7 @@ fn observe(dirs: &CopyDirs, index: u32, imports: ImportFacts, damage: &Damage) -
         is_damaged: damage.observe(&drbd.path()),
         volumes,
         used_bytes: file_system(dirs, index).used_bytes(),
+        announced_bytes: volume_replica::announced_bytes(&dirs.mount_point()),
         imports,
     })
 }

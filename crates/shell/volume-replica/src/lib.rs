@@ -12,6 +12,7 @@
 //! rename another directory onto [`ReplicatedVolume::group_data`]. The volume is then no longer
 //! bound, so no task starts until the driver has bound the new directory.
 
+mod announcement;
 mod copy;
 pub mod precopy;
 mod programs;
@@ -21,6 +22,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+pub use self::announcement::announced_bytes;
 pub use self::copy::Extent;
 pub use self::programs::{Arg, Programs, find_program};
 

@@ -22,7 +22,7 @@ fn running(mut world: World) -> (World, TaskId) {
 
 /// Returns a cluster whose primary has begun to copy the database.
 fn precopying(size: &str) -> (World, TaskId) {
-    let (mut world, task) = running(nodes_with_room(100 * GIB));
+    let (mut world, task) = running(nodes_with_room(160 * GIB));
     world.deploy(database(size));
     assert!(is_update_held(&world));
     assert_eq!(conversion(&world), Some(Conversion::Waiting));
@@ -94,7 +94,7 @@ fn only_a_task_that_asks_for_replication_waits_for_the_copy() {
 
 /// Returns a recovered cluster, in which a user has restored the database on node 1.
 fn recovered(spec: ServiceSpec) -> World {
-    let mut world = nodes_with_room(100 * GIB);
+    let mut world = nodes_with_room(160 * GIB);
     world.edit_cluster(|cluster| cluster.recoveries += 1);
     (1..=3).for_each(|node| set_room(&mut world, node, 100 * GIB));
 
@@ -159,7 +159,7 @@ fn the_loss_of_the_primary_cancels_the_copy_so_that_the_volume_can_be_recovered(
     assert!(world.state.replication_group_of("data").is_none());
 
     // The other volumes of a group stay in it.
-    let (mut world, _) = pair(nodes_with_room(100 * GIB), "true");
+    let (mut world, _) = pair(nodes_with_room(160 * GIB), "true");
     world.deploy(database("true").with_mount(replicated("wal", "true")));
     world.add_claim("wal", 1, 1);
     world.edit_inventory(1, |inventory| inventory.local.extend(["wal".to_owned()]));

@@ -1,11 +1,11 @@
 //! The size of groups whose volumes state none.
 
 use super::*;
-use crate::{creation_obstacle, quota};
+use crate::{creation_obstacle, nodes_without_room, quota};
 
 /// Returns a paired group of 5 GiB on the nodes 1 and 2.
 fn growing() -> (World, TaskId) {
-    pair(nodes_with_room(100 * GIB), "true")
+    pair(nodes_with_room(160 * GIB), "true")
 }
 
 fn use_space(world: &mut World, mebibytes: u64) {
@@ -33,8 +33,9 @@ fn obstacle(world: &mut World) -> String {
 }
 
 #[test]
-fn a_new_group_has_5_gib_or_half_of_the_room() {
-    for (room, expected) in [(100 * GIB, 5_120), (3 * GIB, 1_536), (300 * MIB, 256)] {
+fn a_new_group_takes_a_small_part_of_the_room() {
+    let large = [(1_000 * GIB, 5_120), (64 * GIB, 2_048), (30 * GIB, 1_024), (8 * GIB, 1_024)];
+    for (room, expected) in large.into_iter().chain([(3 * GIB, 384), (300 * MIB, 256)]) {
         assert_eq!(size(&pair(nodes_with_room(room), "true").0), expected);
     }
 
@@ -50,7 +51,7 @@ fn a_stated_size_is_added_to_the_start_of_a_group_that_grows() {
 
     settle(&mut world);
 
-    assert_eq!(size(&world), 1_024 + 1_536);
+    assert_eq!(size(&world), 1_024 + 384);
 }
 
 #[test]
@@ -81,8 +82,34 @@ fn it_doubles_with_less_than_a_third_free_and_keeps_its_task() {
 }
 
 #[test]
+fn it_grows_ahead_of_what_is_about_to_be_written_unless_that_cannot_fit() {
+    let cases = [(2_000, 100, 5_120), (3_000, 100, 10_240), (19_000, 100, 30_064)];
+    for (rise, room, expected) in cases.into_iter().chain([(19_000, 10, 5_120)]) {
+        let (mut world, _) = growing();
+        set_room(&mut world, 2, room * GIB);
+
+        report_copy(&mut world, 1, |copy| {
+            copy.usage = Usage { used: 1_000 * MIB, rise: rise * MIB, needed: 0 };
+        });
+
+        assert_eq!((size(&world), problem(&world)), (expected, String::new()), "{rise}");
+    }
+}
+
+#[test]
+fn a_node_lacks_room_only_for_a_group_that_is_almost_full() {
+    for (used, room, expected) in [(4_000, 0, None), (4_500, 0, Some(2)), (4_500, GIB, None)] {
+        let (mut world, _) = growing();
+        set_room(&mut world, 2, room);
+        use_space(&mut world, used);
+
+        assert_eq!(nodes_without_room(&world.state).next(), expected.map(node_id), "{used}");
+    }
+}
+
+#[test]
 fn a_stated_size_is_a_limit_until_the_volume_loses_it() {
-    let (mut world, _) = pair(nodes_with_room(100 * GIB), "1G");
+    let (mut world, _) = pair(nodes_with_room(160 * GIB), "1G");
     use_space(&mut world, 1_000);
     assert_eq!((size(&world), problem(&world)), (1_024, String::new()));
 
@@ -151,7 +178,7 @@ fn a_growth_waits_for_the_second_copy_and_for_a_comparison() {
 
 #[test]
 fn a_quota_limits_the_start_and_the_growth() {
-    let mut world = nodes_with_room(100 * GIB);
+    let mut world = nodes_with_room(160 * GIB);
     set_quota(&mut world, 255 * MIB);
     assert_has(&obstacle(&mut world), "used up its quota");
     assert_eq!(quota::used(&world.state, &world.stack("shop")), 256 * MIB);
@@ -159,9 +186,9 @@ fn a_quota_limits_the_start_and_the_growth() {
 
     set_quota(&mut world, 3 * GIB);
     let (mut world, _) = pair(world, "true");
-    assert_eq!(size(&world), 1_536);
+    assert_eq!(size(&world), 384);
 
-    for _ in 0..4 {
+    for _ in 0..8 {
         use_space(&mut world, 3_000);
     }
     assert_eq!(size(&world), 3_072);
@@ -175,7 +202,7 @@ fn a_quota_limits_the_start_and_the_growth() {
 
 #[test]
 fn both_copies_of_a_group_that_grows_have_one_architecture() {
-    let mut world = nodes_with_room(100 * GIB);
+    let mut world = nodes_with_room(160 * GIB);
     for (node, architecture) in [(1, "arm64"), (2, "amd64"), (3, "amd64")] {
         set_architecture(&mut world, node, architecture);
     }

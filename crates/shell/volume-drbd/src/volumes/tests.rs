@@ -389,3 +389,33 @@ async fn damage_that_needs_an_operator_keeps_the_file_system_unmounted_until_its
         assert!(!damage.observe(&rig.device), "{requests:?}");
     }
 }
+
+#[tokio::test]
+async fn a_restore_announces_its_size_until_the_group_has_room() {
+    let Some(rig) = Rig::new().await else { return };
+    rig.add("db", "kept");
+    rig.serve().await;
+    let volume = find(&rig.dirs, "db").unwrap().unwrap();
+    let mount_point = rig.dirs.mount_point();
+
+    let fill = |dir: PathBuf| {
+        let file = File::create(dir.join("large")).unwrap();
+        rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, 30 << 20).unwrap();
+    };
+    rig.add("restored", "new");
+    fill(rig.data("restored"));
+    fill(rig.data("db"));
+
+    let make_room = async {
+        while volume_replica::announced_bytes(&mount_point) < 30 << 20 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        fs::remove_file(rig.data("db").join("large")).unwrap();
+        rig.programs.sync(&mount_point).await.unwrap();
+    };
+    let restored = rig.data("restored");
+    let both = async { tokio::join!(rig.programs.await_room(&restored, &volume), make_room) };
+    let (waited, ()) = timeout(Duration::from_secs(25), Box::pin(both)).await.unwrap();
+
+    assert_eq!((waited, volume_replica::announced_bytes(&mount_point)), (Ok(()), 0));
+}

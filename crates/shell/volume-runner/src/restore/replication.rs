@@ -34,9 +34,11 @@ pub(super) async fn stage(
         (record.group_staging, record.group_restored) = (Some(dir.clone()), None);
     });
     begun.await?;
-    let hint = "raise the replicated size of the volume, which must hold both its current and the \
-                restored data; or restore into a new volume with --as";
+
+    let hint = "the volume must hold both its current and the restored data: raise its size, or \
+                free space on its nodes if it grows; or restore into a new volume with --as";
     let data = dir.join(DATA);
+    programs.await_room(restored, volume).await.map_err(Error::new)?;
     programs.copy(restored, &data, hint).await.map_err(Error::new)?;
     journal.update(|record| record.group_restored = disk::inode(&data)).await
 }

@@ -7,7 +7,7 @@ use types::id::ReplicationGroupId;
 use types::replication::{CopyReport, DiskState, GroupPhase, GroupSpec, LinkState, Order};
 use types::{Entropy, NodeId};
 use volume_replication_lifecycle::{
-    Admission, Control, Observed, Record, TermProgress, WriteWatch,
+    Admission, Control, Observed, Record, TermProgress, UseWatch, WriteWatch,
 };
 
 use super::engine::{Target, WRITE_PERIOD};
@@ -41,7 +41,7 @@ pub(super) struct Daemon {
     has_just_stored: bool,
     writes: WriteWatch,
     pub(super) precopied: BTreeSet<String>,
-    pub(super) used_bytes: u64,
+    pub(super) space: UseWatch,
     pub(super) needed_bytes: u64,
     /// What the kernel showed when there was nothing to do. This only saves processor time.
     idle_at: Option<(Option<State>, u64, Permits)>,
@@ -232,7 +232,7 @@ impl Replica {
     ) -> bool {
         let shown = (self.drbd.state(), self.drbd.size(), self.drbd.permits);
         let usage = self.usage();
-        self.measure();
+        self.measure(shared.now);
         if self.is_hung || self.daemon.idle_at == Some(shown) {
             return self.is_hung || self.advance_sequence(shared) || usage != self.usage();
         }

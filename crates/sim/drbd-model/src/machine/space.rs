@@ -1,5 +1,7 @@
 //! The space that data takes, on machines that measure it.
 
+use std::time::Duration;
+
 use types::replication::{MemberStage, Usage};
 
 use super::{Engine, Replica};
@@ -26,11 +28,11 @@ impl Replica {
     }
 
     pub(super) fn usage(&self) -> Usage {
-        Usage { used: self.daemon.used_bytes, rise: 0, needed: self.daemon.needed_bytes }
+        self.daemon.space.usage(self.daemon.needed_bytes)
     }
 
     /// Measures the file system, and forgets the conversions that have ended.
-    pub(super) fn measure(&mut self) {
+    pub(super) fn measure(&mut self, now: Duration) {
         let Some(spec) = self.spec.as_ref().filter(|_| self.write_bytes > 0) else {
             return;
         };
@@ -38,8 +40,7 @@ impl Replica {
         let is_incoming = |stage: MemberStage| self.is_mounted && stage.is_incoming();
 
         let daemon = &mut self.daemon;
-        daemon.used_bytes =
-            volume_replication_lifecycle::settle_use(spec, daemon.used_bytes, measured);
+        daemon.space.measure(spec, measured, 0, now);
         daemon
             .precopied
             .retain(|name| spec.volumes.get(name).is_some_and(|m| is_incoming(m.stage)));

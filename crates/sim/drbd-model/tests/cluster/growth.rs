@@ -77,6 +77,26 @@ fn a_group_doubles_under_writes_without_a_new_task() {
 }
 
 #[test]
+fn a_fast_import_of_ten_times_the_size_never_fills_the_group() {
+    // The task then writes the size of a new group in 14 seconds, or in 7 with two volumes.
+    const FAST_WRITE_BYTES: u64 = 7 * WRITE_BYTES;
+
+    check(seeds(4), |seed| {
+        let mut world = World::new(seed, None, variable("DRBD_SHOW").is_some());
+        world.fleet.measure_space(FAST_WRITE_BYTES);
+        world.replicated = Replication::Auto;
+        world.wish_all(Replication::Auto);
+        let written = |world: &World| world.written_bytes() / WRITE_BYTES * FAST_WRITE_BYTES;
+        let is_full = |world: &World| world.has_spec(|spec| written(world) >= spec.usable_size);
+
+        world.run_until("50 GiB are written", |it| is_full(it) || written(it) > 50 << 30)?;
+
+        assert!(!is_full(&world), "seed {seed} is full after {} MiB", written(&world) >> 20);
+        world.audit()
+    });
+}
+
+#[test]
 fn a_task_writes_while_its_data_is_copied() {
     check(seeds(2), |seed| {
         let mut world = world(seed, Replication::Off);
