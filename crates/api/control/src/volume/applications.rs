@@ -110,7 +110,7 @@ mod tests {
     use types::naming::STACK_LABEL;
     use types::{
         Annotations, Cluster, ClusterId, ClusterSpec, ContainerSpec, Node, NodeSpec, NodeState,
-        Runtime, Service, ServiceMode, ServiceSpec, Timestamp,
+        Runtime, Service, ServiceSpec, Timestamp,
     };
 
     use super::*;
