@@ -26,7 +26,7 @@ const BATCH: (u64, u64) = (500, 10_000);
 const USAGE: &str =
     "usage: swarm-sim [--seed S] [--seeds N] [--ticks N] [--threads N] [--keep-going]
            [--bug NAME] [--scenario FILE] [--show] [--until SECS] [--shrink]
-           [--bugs [--write FILE]] [--twice] [--print] [--volumes]";
+           [--bugs [--write FILE]] [--twice] [--print] [--volumes | --survival]";
 
 #[derive(Default)]
 struct Args {
@@ -87,6 +87,7 @@ fn parse() -> Result<Args, String> {
             "--scenario" => args.scenario = Some(value()?.into()),
             "--write" => args.write = Some(value()?.into()),
             "--volumes" => args.mix = Mix::Volumes,
+            "--survival" => args.mix = Mix::Survival,
             "--show" => args.show = true,
             "--shrink" => args.shrink = true,
             "--bugs" => args.bugs = true,

@@ -524,6 +524,7 @@ pub(super) const AREAS: &[Area] = &[
             Step::Program("sim/swarm-sim --seeds 500 --ticks 10000"),
             Step::FreshSeeds("sim/swarm-sim --seeds 100 --ticks 10000"),
             Step::FreshSeeds("sim/swarm-sim --volumes --seeds 500 --ticks 5000"),
+            Step::FreshSeeds("sim/swarm-sim --survival --seeds 300"),
         ],
         schedule: Schedule::Alone,
     },

@@ -127,6 +127,7 @@ impl World {
         self.note(("a", at), act as u64, || format!("suffers {}", act.word()));
         match act {
             Act::KillAgent | Act::RebootNode => self.stop_node(act, at, us, how == 1),
+            Act::LoseMachine => self.lose_machine(at, us),
             Act::PauseAgent => {
                 let agent = &mut self.agents[at];
                 agent.paused_until = agent.paused_until.max(self.now + us);

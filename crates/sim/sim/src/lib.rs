@@ -26,6 +26,7 @@ mod run;
 mod script;
 mod security;
 mod show;
+mod survival;
 mod world;
 
 pub use bugs::{BUGS, Bug};

@@ -42,9 +42,11 @@ impl Failure {
         if let Some(ticks) = self.ticks {
             arguments.push_str(&format!(" --ticks {ticks}"));
         }
-        if self.mix == Mix::Volumes {
-            arguments.push_str(" --volumes");
-        }
+        arguments.push_str(match self.mix {
+            Mix::General => "",
+            Mix::Volumes => " --volumes",
+            Mix::Survival => " --survival",
+        });
         arguments
     }
 

@@ -10,4 +10,5 @@ pub(crate) mod rng;
 pub(crate) mod scenario;
 pub(crate) mod schedule;
 pub(crate) mod spec_text;
+mod survival_mix;
 mod volume_mix;

@@ -32,6 +32,7 @@ use crate::script::scenario::Scenario;
 use crate::script::schedule::{Act, Step};
 use crate::security::traffic_keys::{KeyReport, TrafficKeys};
 use crate::security::{Identities, Trust};
+use crate::survival::Promise;
 
 /// The start of simulated time, in November 2023.
 pub(crate) const EPOCH_SECS: u64 = 1_700_000_000;
@@ -72,6 +73,8 @@ pub(crate) enum Event {
     KeyReport(Box<KeyReport>),
     /// The machines of `drbd-model` advance.
     ReplicationTick,
+    /// The prediction for a lost machine is compared with what has happened.
+    CheckPromises(Vec<Promise>),
     /// A client reads.
     Read,
     /// A watcher polls for commits.
@@ -399,6 +402,7 @@ impl World {
             Event::OperationReport(at, node, id, to) => self.operation_report(at, node, (id, to)),
             Event::KeyReport(report) => self.key_report(*report),
             Event::ReplicationTick => self.tick_replication(),
+            Event::CheckPromises(promises) => self.check_promises(&promises),
             Event::Read => self.client_reads(),
             Event::Watch(at) => self.watch(at),
             Event::Periodic => {

@@ -1,7 +1,7 @@
 //! Replicated volumes: connects the agents to their machines in `drbd-model`, which checks that no
 //! acknowledged write is lost (M1), and that two nodes never both acknowledge writes (M2).
 //!
-//! The model knows one volume. Tasks write to it whether or not it is replicated at the time.
+//! Faults aim at one volume. Tasks write to it whether or not it is replicated at the time.
 
 mod faults;
 
@@ -64,7 +64,7 @@ struct Daemon {
 
 impl ReplicatedVolumes {
     pub(crate) fn new(scenario: &Scenario, bug: Option<Bug>) -> Self {
-        let replicates = |s: &Step| s.act == Act::Replicate || s.text.contains(" replicated=");
+        let replicates = |s: &Step| s.act == Act::Replicate || s.text.contains(" replicated");
         let bug = bug.and_then(|bug| match bug {
             Bug::PromoteOutdated => Some(drbd_model::Bug::PromoteOutdated),
             Bug::PromoteConsistent => Some(drbd_model::Bug::PromoteConsistent),
@@ -204,11 +204,16 @@ impl World {
 
     /// Lets a task that starts write to the volume. Returns why the task must wait.
     pub(crate) fn open_replicated_volume(&mut self, at: usize, task: &Task) -> Result<(), String> {
-        let mut mounts = task.spec().container().into_iter().flat_map(|c| &c.mounts);
-        if !mounts.any(|mount| mount.source == REPLICATED_SERVICE) {
+        let mounts = task.spec().container().into_iter().flat_map(|c| &c.mounts);
+        let volumes: Vec<_> = mounts
+            .filter(|mount| mount.source == REPLICATED_SERVICE || mount.is_replicated())
+            .map(|mount| mount.source.clone())
+            .collect();
+        if volumes.is_empty() {
             return Ok(());
         }
-        let (node, volumes) = (self.agents[at].node, [REPLICATED_SERVICE.to_owned()]);
+
+        let node = self.agents[at].node;
         if !self.replication.fleet.start(node, task.id, &volumes) {
             self.mark("a task waits for its replicated volume");
             return Err("the replicated volume is not mounted".to_owned());

@@ -16,7 +16,7 @@ use std::str::FromStr;
 use crate::script::params::Params;
 use crate::script::rng::{Rng, mix};
 use crate::script::schedule::{self, Step};
-use crate::script::{maintenance, volume_mix};
+use crate::script::{maintenance, survival_mix, volume_mix};
 
 /// Which kinds of steps a generated scenario emphasizes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -26,6 +26,8 @@ pub enum Mix {
     General,
     /// Those, and many moves, backups and restores of volumes.
     Volumes,
+    /// Only projects, and the loss of each machine in turn.
+    Survival,
 }
 
 /// The complete input of a run.
@@ -57,7 +59,7 @@ impl Scenario {
         Self { seed, params, steps }
     }
 
-    /// Adds the steps of a mix.
+    /// Adds the steps of a mix, or puts them in place of the others.
     #[must_use]
     pub fn with_mix(mut self, kind: Mix) -> Self {
         if kind == Mix::Volumes {
@@ -65,6 +67,9 @@ impl Scenario {
             volume_mix::adjust(&mut self.params);
             self.steps.extend(volume_mix::steps(&mut rng, &self.params));
             self.steps.sort_by_key(|step| step.at);
+        } else if kind == Mix::Survival {
+            let mut rng = Rng::new(mix(self.seed) ^ 0xfa04);
+            self.steps = survival_mix::steps(&mut rng, &mut self.params);
         }
 
         self

@@ -96,6 +96,9 @@ acts! {
     KillAgent = "kill-agent",
     /// A machine restarts and is gone for `ms`; with `how` 1 the agent's database is lost.
     RebootNode = "reboot-node",
+    /// The leader predicts the loss of a machine, which then loses power for `ms`. No other fault
+    /// may follow until the prediction has been checked.
+    LoseMachine = "lose-machine",
     /// An agent is paused for `ms`.
     PauseAgent = "pause-agent",
     /// An agent is cut off from every manager, or with `how` above 0 from one.

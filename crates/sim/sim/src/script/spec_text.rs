@@ -8,6 +8,8 @@ use cluster_state::{Draft, State};
 use types::claim::{COPIES_LABEL, Copies};
 use types::container::{Mount, MountKind, VolumeOptions};
 use types::ingress::IngressSettings;
+use types::naming::STACK_LABEL;
+use types::options::{Dependency, DependencyCondition};
 use types::replication::REPLICATED_LABEL;
 use types::service::{
     EndpointSpec, FailureAction, PortConfig, PublishMode, UpdateConfig, UpdateOrder,
@@ -22,6 +24,9 @@ use crate::script::rng::Rng;
 
 /// The label that `load=N` sets: the thousandths of a core that all tasks of a service use.
 pub(crate) const LOAD_LABEL: &str = "load";
+
+/// The label that `login=NAME` sets, beside a route that asks that service.
+pub(crate) const LOGIN_LABEL: &str = "login";
 
 /// Drafts the change in a line. The inner result is the control API's.
 ///
@@ -101,6 +106,7 @@ fn set(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Result<(
             let routes = &mut spec.options.routes;
             routes.insert(routes.len().to_string(), value.parse()?);
         }
+        "stack" | "after" | "after-job" | "login" => relate(spec, key, value)?,
         "canary" => spec.options.canary = u32::try_from(count()?).unwrap_or(0),
         "load" => drop(spec.annotations.labels.insert(LOAD_LABEL.into(), value.into())),
         "global" => spec.mode = ServiceMode::Global,
@@ -135,10 +141,46 @@ fn set(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Result<(
         "image" | "env" | "grace" | "secret" | "config" | "volume" | "one-copy" | "replicated" => {
             container(spec, key, value, head)?
         }
+        "replicated-volume" => {
+            let container = spec.task.container_mut().ok_or("it runs no container")?;
+            container.mounts.push(replicated_mount(value, Some("64M")));
+        }
         "restart" | "attempts" | "restart-delay" => restart(spec, key, value)?,
         _ => update(spec, key, value)?,
     }
     Ok(())
+}
+
+/// Connects a service with its stack, or with another service.
+fn relate(spec: &mut ServiceSpec, key: &str, name: &str) -> Result<(), String> {
+    let labels = &mut spec.annotations.labels;
+    let dependency = |condition| Dependency { service: name.to_owned(), condition };
+    match key {
+        "stack" => drop(labels.insert(STACK_LABEL.to_owned(), name.to_owned())),
+        "after" => spec.options.depends_on.push(dependency(DependencyCondition::Healthy)),
+        "after-job" => spec.options.depends_on.push(dependency(DependencyCondition::Completed)),
+        _ => {
+            labels.insert(LOGIN_LABEL.to_owned(), name.to_owned());
+            let host = spec.annotations.name.replace('_', "-");
+            let route = format!("{host}.localhost:80,forward-auth=http://{name}:9091/");
+            spec.options.routes.insert(LOGIN_LABEL.to_owned(), route.parse()?);
+        }
+    }
+    Ok(())
+}
+
+fn replicated_mount(volume: &str, size: Option<&str>) -> Mount {
+    let label = size.map(|size| (REPLICATED_LABEL.to_owned(), size.to_owned()));
+    Mount {
+        volume: Some(VolumeOptions {
+            labels: label.into_iter().collect(),
+            ..VolumeOptions::default()
+        }),
+        kind: MountKind::Volume,
+        source: volume.to_owned(),
+        target: "/data".to_owned(),
+        ..Mount::default()
+    }
 }
 
 fn container(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Result<(), String> {
@@ -160,17 +202,8 @@ fn container(spec: &mut ServiceSpec, key: &str, value: &str, head: &State) -> Re
         }),
         // The value `unset` leaves the label out.
         "replicated" => {
-            let label = (value != "unset").then(|| (REPLICATED_LABEL.to_owned(), value.to_owned()));
-            container.mounts = vec![Mount {
-                volume: Some(VolumeOptions {
-                    labels: label.into_iter().collect(),
-                    ..VolumeOptions::default()
-                }),
-                kind: MountKind::Volume,
-                source: REPLICATED_SERVICE.to_owned(),
-                target: "/data".to_owned(),
-                ..Mount::default()
-            }];
+            let size = (value != "unset").then_some(value);
+            container.mounts = vec![replicated_mount(REPLICATED_SERVICE, size)];
         }
         "config" => {
             let newest = head.configs().iter().max_by_key(|c| c.meta.version);
