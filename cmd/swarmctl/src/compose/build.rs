@@ -87,20 +87,30 @@ impl<'a> Images<'a> {
         images_from::stage(self.client, stack, source, &mut self.built).await
     }
 
-    /// Builds the required images, and pushes them. If the cluster already stores a name, its image
-    /// is pushed only once all builds have succeeded.
+    /// Builds the required images, and pushes them.
+    pub(super) async fn build(&mut self, stack: &Stack, builds: Builds<'_>) -> Result<()> {
+        let to_build = images_to_build(Some(self.client), stack, builds).await?;
+        self.build_these(stack, &to_build, builds).await
+    }
+
+    /// Builds the result of [`images_to_build`]. If the cluster already stores a name, its image is
+    /// pushed only once all builds have succeeded.
     ///
     /// The local engine may be a node's, where a service runs whatever has the tag that it names.
     /// So an image gets its plain tag only after the cluster stores that name and refuses it to
     /// other stacks.
-    pub(super) async fn build(&mut self, stack: &Stack, builds: Builds<'_>) -> Result<()> {
+    pub(super) async fn build_these(
+        &mut self,
+        stack: &Stack,
+        to_build: &[(&Service, &Build)],
+        builds: Builds<'_>,
+    ) -> Result<()> {
         let client = self.client;
-        let to_build = images_to_build(Some(client), stack, builds).await?;
         if to_build.is_empty() {
             return Ok(());
         }
 
-        for (service, _) in &to_build {
+        for (service, _) in to_build {
             push::require_permission(client, &service.image).await?;
         }
 
@@ -111,7 +121,7 @@ impl<'a> Images<'a> {
 
         let project = if self.is_push { "" } else { stack.name.as_str() };
         let mut unpushed = Vec::new();
-        for (service, build) in &to_build {
+        for (service, build) in to_build {
             let image = &service.image;
             let mut platform = platforms.of_nodes(stack, image, build);
             if platform == local_platform && !docker_build::selects_builder(build) {
@@ -224,13 +234,13 @@ fn warn_of_withheld_tag(image: &str, tag: &str) {
     ));
 }
 
-/// Prints the images that would be built, turns off registry lookups for them, and gives their
-/// services the platforms of the build.
+/// Prints and returns the images that would be built, and gives their services the platforms of the
+/// build.
 pub(super) async fn preview(
     client: Option<&Client>,
     stack: &mut Stack,
     builds: Builds<'_>,
-) -> Result<()> {
+) -> Result<BTreeSet<String>> {
     let due = match images_to_build(client, stack, builds).await {
         // Continue without the cluster. The deployment plan reports the failure later.
         Err(CliError::Call { .. }) => images_to_build(None, stack, builds).await?,
@@ -251,8 +261,6 @@ pub(super) async fn preview(
 
     for service in &mut stack.services {
         let Some(platforms) = images.get(&service.image) else { continue };
-        service.pull = Some(Pull::Never);
-
         if !platforms.is_empty() {
             let placement =
                 service.spec.task.get_or_insert_default().placement.get_or_insert_default();
@@ -261,7 +269,7 @@ pub(super) async fn preview(
             }
         }
     }
-    Ok(())
+    Ok(images.into_keys().collect())
 }
 
 /// Prints that an image would be built, and returns the platforms for its services' placement.
@@ -287,7 +295,7 @@ fn announce(platforms: Option<&BuildPlatforms>, recipe: Recipe<'_>) -> Vec<api::
 }
 
 /// Returns the images to build, each as the first service that uses it and its build settings.
-async fn images_to_build<'a>(
+pub(super) async fn images_to_build<'a>(
     client: Option<&Client>,
     stack: &'a Stack,
     builds: Builds<'_>,

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use compose::{Build, Stack};
-use deploy::platforms::{Fleet, Target};
+use deploy_plan::{Fleet, Target};
 use types::image::qualified;
 use wire::api::{Service, ServiceSpec};
 
@@ -32,7 +32,7 @@ struct Users<'a> {
 impl BuildPlatforms {
     /// Asks the cluster. `home` is the ID of the node from which the project is taken over.
     pub(super) async fn fetch(client: &Client, home: Option<&str>) -> Result<Self> {
-        let mut fleet = Fleet::fetch(client).await?;
+        let mut fleet = deploy::fleet(client).await?;
         if let Some(node_id) = home {
             fleet.keep_only(node_id);
         }

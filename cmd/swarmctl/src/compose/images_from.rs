@@ -1,8 +1,8 @@
 //! `--images-from`: takes the images that another project has built.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use compose::{Pull, Service, Stack};
+use compose::{Service, Stack};
 use deploy::builds::Built;
 use manager_client::pin;
 use types::image::{is_stored, short_name};
@@ -41,19 +41,19 @@ pub(crate) async fn stage(
     Ok(())
 }
 
-/// Prints the images that would be taken, and turns off registry lookups for them.
-pub(crate) async fn preview(client: &Client, stack: &mut Stack, source: &str) -> Result<()> {
+/// Prints the images that would be taken, and returns them as the files name them.
+pub(crate) async fn preview(
+    client: &Client,
+    stack: &Stack,
+    source: &str,
+) -> Result<BTreeSet<String>> {
     let originals = find_all(client, stack, source).await?;
     for (name, reference) in &originals {
         out::note(&format!("would take image {name} from project {source}: {reference}"));
     }
 
-    for service in &mut stack.services {
-        if originals.contains_key(&short_name(&service.image)) {
-            service.pull = Some(Pull::Never);
-        }
-    }
-    Ok(())
+    let images = stack.services.iter().map(|service| service.image.clone());
+    Ok(images.filter(|image| originals.contains_key(&short_name(image))).collect())
 }
 
 /// Finds the images. The source must have one for each service with a build section.

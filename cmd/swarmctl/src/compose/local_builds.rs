@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use compose::{Build, Stack};
-use deploy::platforms::Target;
+use deploy_plan::Target;
 use types::image::{build_name, short_name};
 
 use super::docker_build::{self, Failure, LocalImage, Outcome};

@@ -5,7 +5,7 @@ mod call;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use compose::{Build, Host, Pull, SourceBuild, Stack};
+use compose::{Build, Host, SourceBuild, Stack};
 use deploy::builds::Built;
 use deploy::release::{checkout_of, revision_of};
 use image_archive::Hasher;
@@ -80,6 +80,11 @@ impl NodeBuilds {
         self.0.iter().any(|wanted| wanted.image == image)
     }
 
+    /// Returns the images, as the files name them.
+    pub(super) fn images(&self) -> BTreeSet<String> {
+        self.0.iter().map(|wanted| wanted.image.clone()).collect()
+    }
+
     async fn plan(&self, client: &Client, stack: &Stack) -> Result<Vec<Planned<'_>>> {
         let mut planned = Vec::new();
         if self.0.is_empty() {
@@ -130,15 +135,11 @@ impl NodeBuilds {
     }
 
     /// Prints the images that would be built, and turns off registry lookups for all of them.
-    pub(super) async fn preview(&self, client: &Client, stack: &mut Stack) -> Result<()> {
+    pub(super) async fn preview(&self, client: &Client, stack: &Stack) -> Result<()> {
         let planned = self.plan(client, stack).await?;
         let due = planned.iter().filter(|image| image.current.is_none());
         for image in due.map(|image| &image.wanted.image).collect::<BTreeSet<_>>() {
             out::note(&format!("would build image {image}"));
-        }
-
-        for service in stack.services.iter_mut().filter(|service| self.has(&service.image)) {
-            service.pull = Some(Pull::Never);
         }
         Ok(())
     }

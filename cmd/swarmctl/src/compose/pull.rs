@@ -109,7 +109,8 @@ async fn look_up(
 ) -> Result<Found> {
     let Wanted { image, project, .. } = Wanted::by(&service.spec, &service.image, "");
     let build = service.build.as_ref();
-    let is_deployed = before.is_some_and(|before| deploy::names_same_image(before, &service.spec));
+    let is_deployed =
+        before.is_some_and(|before| deploy_plan::names_same_image(before, &service.spec));
     if build.is_some_and(|build| args.ignore_buildable || build.is_always || !build.has_image) {
         return Ok(Found::Skipped("it is built"));
     } else if service.pull == Some(Pull::Never) {

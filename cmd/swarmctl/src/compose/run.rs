@@ -8,7 +8,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use compose::{Dialect, Host, Overrides, Project};
-use deploy::{OneOffOptions, Plan};
+use deploy::Planner;
+use deploy_plan::{OneOffOptions, Options, Request};
 use nix::unistd::{dup, dup2_stdout};
 use types::one_off::OneOff;
 use wire::api::Service;
@@ -161,8 +162,8 @@ impl RunArgs {
         })
     }
 
-    fn deploy_options(&self) -> deploy::Options {
-        deploy::Options {
+    fn deploy_options(&self) -> Options {
+        Options {
             dialect: Dialect::Compose,
             prune: self.remove_orphans,
             pull: up::pull_policy(self.pull.as_deref()),
@@ -252,9 +253,13 @@ async fn create_job(
     let mut images = Images::new(client);
     let created = Box::pin(async {
         images.build(&stack, builds).await?;
-        let built = images.built.clone();
-        let plan = Plan::prepare_with(client, stack, args.deploy_options(), built).await?;
-        plan.run_once(client, options).await
+        let request = Request {
+            stack,
+            options: args.deploy_options(),
+            one_off: Some(options.clone()),
+            ..Request::default()
+        };
+        Planner::new(client).plan(request, images.built.clone()).await?.run_once(client).await
     })
     .await;
     images.finish(created).await

@@ -4,13 +4,15 @@ mod build_sections;
 mod changed_files;
 pub(super) mod unattended;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use compose::{Dialect, Host, Project, Pull, Stack};
+use compose::{Dialect, Host, Project, Pull};
 use deploy::release::Lease;
-use deploy::{OnHarm, Options, Plan, Report, TakeOver};
+use deploy::{Planner, Report, Subject, TakeOver};
+use deploy_plan::{OnHarm, Options, Request};
 use rpc::Refusal;
 
 pub(super) use self::unattended::Unattended;
@@ -221,24 +223,14 @@ pub(super) async fn run(
     let name = project.name.clone();
     let lease = Lease::new(client, &name, args.wait().timeout);
     let change = Box::pin(async {
-        let names = project.service_names();
-        let (mut stack, emptied) = complete(Some(client), project, &host, args).await?;
-        if let Some(unattended) = &args.unattended {
-            unattended.read_builds(client, &mut stack, &host).await?;
-        }
-        let take_over = if args.take_over {
-            TakeOver::prepare(client, &mut stack, &names).await?
-        } else {
-            None
-        };
-
-        let attached = stack.services.iter().filter(|service| service.is_attached);
+        let (request, take_over) = prepare(Some(client), project, &host, args).await?;
+        let attached = request.stack.services.iter().filter(|service| service.is_attached);
         let attached: Vec<_> = attached.map(|service| service.name.clone()).collect();
         let began = out::human::now();
 
         let mut images = Images::new(client);
-        let deploy = Deploy { client, args, lease: &lease, report, take_over, emptied };
-        let result = Box::pin(deploy.run(stack, &mut images)).await;
+        let deploy = Deploy { client, args, lease: &lease, report, take_over };
+        let result = Box::pin(deploy.run(request, &mut images)).await;
         images.finish(result).await.map(|()| (attached, began))
     });
     let (attached, began) = lease.hold(change).await?;
@@ -271,50 +263,67 @@ struct Deploy<'a> {
     lease: &'a Lease<'a>,
     report: Report,
     take_over: Option<TakeOver<'a>>,
-    /// The running values that the deploy empties, as sentences.
-    emptied: Vec<String>,
 }
 
 impl Deploy<'_> {
-    async fn run(self, stack: Stack, images: &mut Images<'_>) -> Result<()> {
-        let Self { client, args, lease, report, take_over, emptied } = self;
-        if let Some(unattended) = &args.unattended {
-            unattended.check_images(client, &stack, args.with_registry_auth).await?;
-        }
-        match (&args.images_from, args.unattended.as_ref().filter(|job| job.has_builds())) {
-            (Some(source), _) => images.take_from(&stack, source).await?,
-            (None, Some(job)) => {
-                let pulls = args.options().pull == Some(Pull::Always);
-                Box::pin(job.build(client, &stack, pulls, &mut images.built)).await?;
-            }
-            (None, None) => images.build(&stack, args.builds(take_over.as_ref())).await?,
-        }
+    async fn run(self, request: Request, images: &mut Images<'_>) -> Result<()> {
+        let mut planner = Planner::new(self.client);
+        Box::pin(self.make_images(&request, &mut planner, images)).await?;
+
+        let Self { client, args, lease, report, take_over } = self;
         lease.acquire().await?;
 
-        let name = stack.name.clone();
-        let mut plan =
-            Plan::prepare_with(client, stack, args.options(), images.built.clone()).await?;
-        if let Some(take_over) = &take_over {
-            take_over.keep_images(&mut plan).await?;
-        }
+        let name = request.stack.name.clone();
+        let mut planned = planner.plan(request, images.built.clone()).await?;
         if let Some(unattended) = &args.unattended {
-            unattended.check_plan(client, &plan).await?;
-            plan.require_release(unattended.rendered());
+            unattended.check_plan(client, planned.plan()).await?;
         }
-        warn_of_orphans(&plan, args);
-
-        plan.add_harms(emptied);
-        if take_over.is_none() {
-            plan.search_backups(client).await;
-        }
-        plan.confirm().await?;
+        planned.confirm().await?;
 
         let wait = args.wait();
-        let subject = plan.subject(client).await;
-        let change = apply(client, plan, take_over, &wait);
+        let subject = Subject::of(planned.plan());
+        let change = Box::pin(async {
+            match &take_over {
+                Some(take_over) => take_over.run(planned, &wait).await,
+                None => planned.apply(client, &wait).await,
+            }
+        });
         let given = args.members.give(client, Scope::Stack, &name).await?;
         let result = Box::pin(report.follow(client, subject, &wait, change)).await;
         given.end(client, wait.detach, result).await
+    }
+
+    /// Builds or copies the images of the project. A build takes long, so the deploy is checked
+    /// first.
+    async fn make_images(
+        &self,
+        request: &Request,
+        planner: &mut Planner,
+        images: &mut Images<'_>,
+    ) -> Result<()> {
+        let Self { client, args, .. } = *self;
+        let stack = &request.stack;
+        if let Some(unattended) = &args.unattended {
+            unattended.check_images(client, stack, args.with_registry_auth).await?;
+        }
+        if let Some(source) = &args.images_from {
+            return images.take_from(stack, source).await;
+        }
+
+        let on_node = args.unattended.as_ref().filter(|job| !job.built_images().is_empty());
+        if let Some(job) = on_node {
+            planner.check(Request { unbuilt: job.built_images(), ..request.clone() }).await?;
+            let pulls = request.options.pull == Some(Pull::Always);
+            return Box::pin(job.build(client, stack, pulls, &mut images.built)).await;
+        }
+
+        let builds = args.builds(self.take_over.as_ref());
+        let to_build = build::images_to_build(Some(client), stack, builds).await?;
+        if !to_build.is_empty() {
+            let unbuilt = to_build.iter().map(|(service, _)| service.image.clone()).collect();
+            planner.check(Request { unbuilt, ..request.clone() }).await?;
+        }
+        images.build_these(stack, &to_build, builds).await
     }
 }
 
@@ -327,66 +336,36 @@ async fn preview(
     args: &UpArgs,
     dry_run: bool,
 ) -> Result<()> {
-    let names = project.service_names();
-    let (mut stack, emptied) = complete(client.as_ref().ok(), project, host, args).await?;
-    let client = match client {
-        Err(error) if args.take_over || args.images_from.is_some() || !dry_run => {
-            return Err(error);
-        }
-        client => client,
-    };
+    if client.is_err() && (args.take_over || args.images_from.is_some() || !dry_run) {
+        prepare(None, project, host, args).await?;
+        return client.map(drop);
+    }
+
     let connected = client.as_ref().ok();
+    let (mut request, take_over) = prepare(connected, project, host, args).await?;
+    let unattended = connected.zip(args.unattended.as_ref());
+    if let Some((client, unattended)) = unattended {
+        unattended.preview_builds(client, &request.stack).await?;
+    }
 
-    let take_over = match connected {
-        Some(client) if args.take_over => TakeOver::prepare(client, &mut stack, &names).await?,
-        _ => None,
+    let builds = args.builds(take_over.as_ref());
+    request.unbuilt = match connected.zip(args.images_from.as_deref()) {
+        Some((client, source)) => images_from::preview(client, &request.stack, source).await?,
+        None if host.builds_on_node() => {
+            unattended.map_or_else(BTreeSet::new, |(_, job)| job.built_images())
+        }
+        None => build::preview(connected, &mut request.stack, builds).await?,
     };
-    if let Some((client, unattended)) = connected.zip(args.unattended.as_ref()) {
-        unattended.read_builds(client, &mut stack, host).await?;
-        unattended.preview_builds(client, &mut stack).await?;
-    }
-    match connected.zip(args.images_from.as_deref()) {
-        Some((client, source)) => images_from::preview(client, &mut stack, source).await?,
-        None if host.builds_on_node() => {}
-        None => build::preview(connected, &mut stack, args.builds(take_over.as_ref())).await?,
-    }
 
-    let mut plan = Plan::preview(client.as_ref(), stack, args.options()).await?;
-    if let Some(take_over) = &take_over {
-        take_over.keep_images(&mut plan).await?;
-    }
-    if let Some((client, unattended)) = connected.zip(args.unattended.as_ref()) {
+    let plan = deploy::preview(client.as_ref(), request).await?;
+    if let Some((client, unattended)) = unattended {
         unattended.warn_of_hold(client, &plan).await?;
     }
-    warn_of_orphans(&plan, args);
 
-    let mut lines = take_over.as_ref().map_or(Vec::new(), TakeOver::diff);
-    lines.extend(plan.diff(connected).await?);
+    let mut lines = take_over.as_ref().map_or_default(TakeOver::diff);
+    lines.extend(plan.changes());
     lines.iter().try_for_each(|line| out::print(&out::escape::line(line)))?;
-
-    plan.add_harms(emptied);
-    if let Some(client) = connected
-        && take_over.is_none()
-    {
-        plan.preview_release(client).await?;
-        plan.search_backups(client).await;
-    }
-    plan.confirm().await
-}
-
-async fn apply(
-    client: &Client,
-    plan: Plan,
-    take_over: Option<TakeOver<'_>>,
-    wait: &WaitArgs,
-) -> Result<Option<u64>> {
-    match take_over {
-        Some(take_over) => take_over.run(plan, wait).await,
-        None => {
-            plan.warn_of_docker_compose(client).await;
-            plan.apply(client, wait).await
-        }
-    }
+    deploy::refuse_harms(&plan)
 }
 
 /// Returns this machine with the stored variables. Only a dry run can do without them.
@@ -413,34 +392,48 @@ fn load(host: &Host, project: &ProjectArgs, args: &UpArgs) -> Result<Project> {
     Ok(project)
 }
 
-/// Adds what depends on the cluster to a project, and returns its specs with the running values
-/// that they empty.
-async fn complete(
-    client: Option<&Client>,
+/// Converts a project to a request for the planner, and finds the project that it takes over.
+async fn prepare<'a>(
+    client: Option<&'a Client>,
     mut project: Project,
     host: &Host,
     args: &UpArgs,
-) -> Result<(Stack, Vec<String>)> {
-    if let Some(client) = client {
-        match set_deployed(client, &mut project).await {
-            // The plan reports this, or checks the files alone.
-            Err(error) if error.is(Refusal::NoManager) => {}
-            result => result?,
-        }
-        report::replace_traefik(client, &mut project, host).await?;
-    }
-
-    let stack = report::stack(&project, host)?;
-    let mut emptied = match client {
-        Some(client) => report::emptied(client, &project, &stack).await?,
-        None => Vec::new(),
+) -> Result<(Request, Option<TakeOver<'a>>)> {
+    let options = args.options();
+    let Some(client) = client else {
+        let stack = report::stack(&project, host)?;
+        return Ok((Request { stack, options, ..Request::default() }, None));
     };
 
-    // A person has accepted that already.
-    if args.unattended.as_ref().is_some_and(|job| job.accepts_unset) {
-        report::warnings(&std::mem::take(&mut emptied));
+    let names = project.service_names();
+    match set_deployed(client, &mut project).await {
+        // The plan reports this, or checks the files alone.
+        Err(error) if error.is(Refusal::NoManager) => {}
+        result => result?,
     }
-    Ok((stack, emptied))
+    report::replace_traefik(client, &mut project, host).await?;
+
+    let stack = report::stack(&project, host)?;
+    let emptied = report::emptied(client, &project, &stack).await?;
+    let mut request = Request { stack, options, emptied, ..Request::default() };
+
+    if let Some(unattended) = &args.unattended {
+        // A person has accepted that already.
+        if unattended.accepts_unset {
+            report::warnings(&std::mem::take(&mut request.emptied));
+        }
+        unattended.read_builds(client, &mut request.stack, host).await?;
+        request.rendered = Some(unattended.rendered());
+    }
+    if !args.take_over {
+        return Ok((request, None));
+    }
+
+    let take_over = TakeOver::prepare(client, &mut request.stack, &names).await?;
+    if let Some(take_over) = &take_over {
+        request.take_over = Some(take_over.describe(&request.stack, options.pull).await?);
+    }
+    Ok((request, take_over))
 }
 
 pub(super) async fn set_deployed(client: &Client, project: &mut Project) -> Result<()> {
@@ -448,12 +441,4 @@ pub(super) async fn set_deployed(client: &Client, project: &mut Project) -> Resu
     let specs: Vec<_> = services.iter().flat_map(|service| &service.spec).collect();
     project.set_deployed(&specs);
     deploy::learn_volumes(client, project).await
-}
-
-fn warn_of_orphans(plan: &Plan, args: &UpArgs) {
-    let orphans: Vec<_> = plan.orphans().map(String::as_str).collect();
-    if !orphans.is_empty() && !args.remove_orphans {
-        out::note(&format!("warning: the files do not declare {}", orphans.join(", ")));
-        out::note("hint: remove such services with --remove-orphans");
-    }
 }

@@ -6,7 +6,8 @@ use clap::Args;
 use compose::{Dialect, Host, Project, Pull, Stack};
 use deploy::builds::Built;
 use deploy::release::with_lease;
-use deploy::{OnHarm, Plan, Report};
+use deploy::{Planner, Report, Subject};
+use deploy_plan::{OnHarm, Options, Request};
 
 use crate::client::Client;
 use crate::compose::{images_from, report};
@@ -68,11 +69,8 @@ impl DeployArgs {
     /// # Errors
     /// Fails if a file is invalid, or the cluster would reject an object.
     pub(crate) async fn preview(&self, client: Result<Client>) -> Result<()> {
-        let (project, mut stack) = read(client.as_ref().ok(), self).await?;
-        let emptied = match &client {
-            Ok(client) => report::emptied(client, &project, &stack).await?,
-            Err(_) => Vec::new(),
-        };
+        let connected = client.as_ref().ok();
+        let (project, stack) = read(connected, self).await?;
 
         let switches = [
             (self.with_registry_auth, "--with-registry-auth"),
@@ -81,24 +79,35 @@ impl DeployArgs {
         let switches = switches.into_iter().filter(|(is_on, _)| *is_on);
         let switches: Vec<_> = switches.map(|(_, flag)| flag.to_owned()).collect();
         let commands = stack.commands(&switches);
-        if let Some((client, source)) = client.as_ref().ok().zip(self.images_from.as_deref()) {
-            images_from::preview(client, &mut stack, source).await?;
-        }
 
-        let options = deploy::Options { pull: Some(Pull::Never), ..self.options() };
-        let mut plan = Plan::preview(client.as_ref(), stack, options).await?;
-        plan.check_renames()?;
-        for name in plan.orphans().filter(|_| self.prune) {
+        let mut request = self.request(connected, &project, stack).await?;
+        if let Some((client, source)) = connected.zip(self.images_from.as_deref()) {
+            request.unbuilt = images_from::preview(client, &request.stack, source).await?;
+        }
+        let plan = deploy::preview(client.as_ref(), request).await?;
+
+        // Standard output is a script, so what becomes of deployed services goes beside it.
+        for name in &plan.removed {
             out::note(&format!("--prune would remove service {name}"));
         }
-        commands.iter().try_for_each(|line| out::print(line))?;
-
-        plan.add_harms(emptied);
-        if let Ok(client) = &client {
-            plan.preview_release(client).await?;
-            plan.search_backups(client).await;
+        if plan.steps.iter().any(|step| step.before.is_some()) {
+            plan.changes().iter().for_each(|line| out::note(line));
         }
-        plan.confirm().await
+        commands.iter().try_for_each(|line| out::print(line))?;
+        deploy::refuse_harms(&plan)
+    }
+
+    async fn request(
+        &self,
+        client: Option<&Client>,
+        project: &Project,
+        stack: Stack,
+    ) -> Result<Request> {
+        let emptied = match client {
+            Some(client) => report::emptied(client, project, &stack).await?,
+            None => Vec::new(),
+        };
+        Ok(Request { stack, options: self.options(), emptied, ..Request::default() })
     }
 
     fn pull(&self) -> Pull {
@@ -109,8 +118,8 @@ impl DeployArgs {
         }
     }
 
-    fn options(&self) -> deploy::Options {
-        deploy::Options {
+    fn options(&self) -> Options {
+        Options {
             dialect: Dialect::Stack,
             prune: self.prune,
             pull: Some(self.pull()),
@@ -137,14 +146,12 @@ pub(super) async fn run(client: &Client, args: &DeployArgs) -> Result<()> {
             images_from::stage(client, &stack, source, &mut taken).await?;
         }
 
-        let emptied = report::emptied(client, &project, &stack).await?;
-        let mut plan = Plan::prepare_with(client, stack, args.options(), taken.clone()).await?;
-        plan.add_harms(emptied);
-        plan.search_backups(client).await;
-        plan.confirm().await?;
+        let request = args.request(Some(client), &project, stack).await?;
+        let mut planned = Planner::new(client).plan(request, taken.clone()).await?;
+        planned.confirm().await?;
 
-        let subject = plan.subject(client).await;
-        let change = plan.apply(client, &args.wait);
+        let subject = Subject::of(planned.plan());
+        let change = planned.apply(client, &args.wait);
         let given = args.members.give(client, Scope::Stack, &args.stack).await?;
         let result = Box::pin(report.follow(client, subject, &args.wait, change)).await;
         given.end(client, args.wait.detach, result).await

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use deploy_plan::spec::container;
 use manager_client::client::{Client, call};
-use manager_client::error::{CliError, Result};
-use manager_client::out;
-use manager_client::pin::{self, Pinned, Stored, Wanted};
+use manager_client::error::Result;
+use manager_client::pin::Stored;
 use types::image::{is_stored, qualified};
 use wire::api::Service;
 use wire::swarm::v1::{ImageOrigin, SettleBuildsRequest};
 
-use crate::plan::{Plan, container};
 use crate::remove;
 
 /// The images that a command has stored for a project. Their tags move only when they are accepted.
@@ -82,7 +81,7 @@ impl Built {
 #[derive(Debug)]
 pub struct Suspicion {
     /// A project that uses the image, which this one has never done.
-    other_project: String,
+    pub(crate) other_project: String,
     /// The stored image that this project runs under the same name.
     pub running: Option<String>,
 }
@@ -131,43 +130,4 @@ async fn uses_of_name(client: &Client, name: &str) -> Result<Vec<Use>> {
         has_name.then(|| Use { project: project.clone(), reference: reference.clone() })
     };
     Ok(remove::services(client, None).await?.iter().filter_map(use_by).collect())
-}
-
-impl Plan {
-    /// Returns the image for a name that the project builds, unless the usual lookup is right.
-    pub(crate) async fn pin_own_build(
-        &self,
-        client: &Client,
-        wanted: Wanted<'_>,
-    ) -> Result<Option<Pinned>> {
-        let Wanted { image, project, .. } = wanted;
-        if let Some(reference) = self.built.get(image) {
-            let missing = || CliError::Failed(format!("image {reference} has been removed"));
-            let stored = pin::stored(client, project, reference).await?.ok_or_else(missing)?;
-            return Ok(Some(stored.choose(wanted)));
-        }
-
-        let users = || self.stack.services.iter().filter(|service| service.image == image);
-        if users().any(|service| service.build.is_some())
-            && let Some(stored) = pin::stored(client, project, image).await?
-            && let Some(Suspicion { other_project, running: Some(running) }) =
-                Suspicion::of(client, project, &stored).await?
-            && let Some(kept) = pin::stored(client, project, &running).await?
-        {
-            out::note_with_hints(&format!(
-                "warning: project {project} keeps its image {image}, because the newer one may be \
-                 a build of project {other_project}\nhint: build the image with --build, or take \
-                 that one with --images-from {other_project}"
-            ));
-            return Ok(Some(kept.pinned));
-        }
-
-        // A dry run turns pulls off for what it would build. The builds of other projects must then
-        // neither be borrowed nor stop it.
-        if self.is_preview && users().any(|service| service.pull == Some(compose::Pull::Never)) {
-            let stored = pin::stored(client, project, image).await?;
-            return Ok(Some(stored.map_or_else(|| Pinned::as_named(image), |s| s.choose(wanted))));
-        }
-        Ok(None)
-    }
 }

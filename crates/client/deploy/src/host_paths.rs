@@ -1,30 +1,20 @@
-//! Finds out which nodes have a project's host paths, before the first service is sent.
-//!
-//! A node does not know that a directory is a volume until it is told. So `compose up` asks the
-//! nodes, and has them record the copies that they have. The scheduler then treats those like any
-//! existing volume.
-
-mod survey;
+//! Asks the nodes which host paths they have, and has them record their copies as volumes.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
-use compose::Dialect;
+use deploy_plan::{HostPathCopy, Probes};
 use futures_util::StreamExt;
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
 use manager_client::wait::Wait;
-use manager_client::{list, node_engine, out};
+use manager_client::{node_engine, out};
 use serde_json::json;
 use tokio::time::timeout;
 use types::host_path::probe::{self, Content};
 use types::{Capability, Node, NodeId, NodeState};
 
-pub(crate) use self::survey::Record;
-use self::survey::{Answers, Survey};
-use crate::plan::{Plan, decode_declared};
-use crate::volumes::Volumes;
+use crate::volumes;
 
 /// The maximum number of nodes that are asked at a time.
 const NODES_IN_FLIGHT_MAX: usize = 8;
@@ -35,43 +25,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long nodes may take to report new records. They report every five seconds.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Asks the nodes, prints warnings, and returns the copies to [`record`]. Nothing is changed.
-pub(crate) async fn survey(client: &Client, plan: &Plan) -> Result<Vec<Record>> {
-    if plan.options.dialect != Dialect::Compose {
-        return Ok(Vec::new());
-    }
-
-    let specs = plan
-        .stack
-        .services
-        .iter()
-        .map(|service| decode_declared(&service.spec))
-        .collect::<Result<Vec<_>>>()?;
-    if !survey::has_paths(&specs) {
-        return Ok(Vec::new());
-    }
-
-    let listed_nodes = list::nodes_for_tasks(client).await?;
-    let nodes: Vec<_> = listed_nodes.into_iter().flat_map(Node::try_from).collect();
-    let volumes = Volumes::list(client).await?.0;
-    let survey = Survey::new(&specs, &nodes, &volumes);
-
-    let paths = survey.paths_to_probe();
-    let probes = nodes.iter().map(|node| probe_node(client, node, &paths));
-    let answers: Answers =
-        futures_util::stream::iter(probes).buffer_unordered(NODES_IN_FLIGHT_MAX).collect().await;
-
-    let (records, warnings) = survey.conclude(&answers, &is_data_here);
-    for warning in warnings {
-        out::note_with_hints(&format!("warning: {warning}"));
-    }
-    Ok(records)
-}
-
-/// Whether the machine that deploys has a file, or a directory with content, at a path.
-fn is_data_here(path: &str) -> bool {
-    let path = Path::new(path);
-    path.is_file() || path.read_dir().is_ok_and(|mut entries| entries.next().is_some())
+/// Returns what each node has at each path.
+pub(crate) async fn probe(client: &Client, nodes: &[Node], paths: &[&str]) -> Probes {
+    let probes = nodes.iter().map(|node| probe_node(client, node, paths));
+    futures_util::stream::iter(probes).buffer_unordered(NODES_IN_FLIGHT_MAX).collect().await
 }
 
 /// Returns what a node has at each path for which it gives an answer.
@@ -104,7 +61,7 @@ async fn probe_node(
 }
 
 /// Has nodes record their copies, and waits until the managers know of all of them.
-pub(crate) async fn record(client: &Client, records: &[Record]) -> Result<()> {
+pub(crate) async fn record(client: &Client, records: &[HostPathCopy]) -> Result<()> {
     for record in records {
         record_copy(client, record).await?;
     }
@@ -120,14 +77,14 @@ pub(crate) async fn record(client: &Client, records: &[Record]) -> Result<()> {
             )));
         }
 
-        let volumes = wait.ask(|| Volumes::list(client)).await?.0;
-        unreported.retain(|record| !record.is_in(&volumes));
+        let known = wait.ask(|| volumes::list(client)).await?.0;
+        unreported.retain(|record| !record.is_in(&known));
     }
     Ok(())
 }
 
-async fn record_copy(client: &Client, record: &Record) -> Result<()> {
-    let Record { path, hostname: node, .. } = record;
+async fn record_copy(client: &Client, record: &HostPathCopy) -> Result<()> {
+    let HostPathCopy { path, hostname: node, .. } = record;
     let attempt = format!("record {path} on node {node}");
     let request = node_engine::request(&record.node.to_string(), "POST", "volumes/create");
     let body =

@@ -6,13 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use compose::{Pull, STACK_LABEL};
+use compose::STACK_LABEL;
 use docker_cli::parse::filter::Filters;
 use manager_client::client::Client;
 use manager_client::error::Result;
 use manager_client::secret_config::{Entry, Kind, NewEntry};
-
-use crate::plan::Plan;
 
 /// The label of the record, with the names of the services separated by commas.
 const LABEL: &str = "swarmctl.pulled";
@@ -42,17 +40,16 @@ pub async fn pending(client: &Client, stack: &str) -> Result<BTreeSet<String>> {
     Ok(services_in(find_record(client, stack).await?.as_ref()))
 }
 
-impl Plan {
-    /// Removes the services whose tags this deploy has resolved from the record.
-    pub(crate) async fn forget_pulls(&self, client: &Client) -> Result<()> {
-        if self.pulled.is_empty() || self.options.pull == Some(Pull::Never) {
-            return Ok(());
-        }
-
-        let is_deployed = |name: &String| self.stack.services.iter().any(|s| s.name == *name);
-        let forget = |names: &mut BTreeSet<String>| names.retain(|name| !is_deployed(name));
-        edit(client, &self.stack.name, forget).await
+/// Removes the services whose tags a deploy has resolved from the record.
+pub(crate) async fn forget(
+    client: &Client,
+    stack: &str,
+    resolved: &BTreeSet<String>,
+) -> Result<()> {
+    if resolved.is_empty() {
+        return Ok(());
     }
+    edit(client, stack, |names| names.retain(|name| !resolved.contains(name))).await
 }
 
 /// Changes the set of services whose tags the next deploy resolves again.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use compose::STACK_LABEL;
+use deploy_plan::joined;
 use docker_cli::parse::filter::Filters;
 use docker_cli::spec::options;
 use manager_client::client::Client;
@@ -15,8 +16,6 @@ use manager_client::{list, network, out, service};
 use rpc::Refusal;
 use tokio::time::Instant;
 use wire::api;
-
-use crate::sequence::joined;
 
 /// How long to retry removing a network that stopping tasks still use.
 const NETWORK_TIME_MAX: Duration = Duration::from_secs(30);

@@ -16,11 +16,11 @@ mod survival;
 use std::sync::Arc;
 use std::time::Duration;
 
+use deploy_plan::Plan;
 use docker_cli::spec::options;
 use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
 use manager_client::out::{self, overlay};
-use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
 use manager_client::worst_case;
 use tokio::time::timeout;
@@ -31,7 +31,6 @@ use self::observer::Observer;
 use self::row::Row;
 pub(crate) use self::row::undone_cause;
 use self::screen::Screen;
-use crate::plan::Plan;
 
 /// The limit for each lookup that only adds to the report. The outcome must not wait for a cluster
 /// that has stopped answering.
@@ -58,30 +57,23 @@ impl Subject {
         let data_rollback = (!release.restored_volumes.is_empty()).then_some(release.number);
         Self { stack: release.stack.clone(), rows: None, data_rollback }
     }
-}
 
-impl Plan {
-    /// Returns the services of the plan, for [`Report::follow`].
-    pub async fn subject(&self, client: &Client) -> Subject {
-        let mut rows = Vec::new();
-        for (index, service) in self.stack.services.iter().enumerate() {
-            let before = self.services.get(&service.name);
-            let decided = self.decide(Some(client), index, before).await;
-            let replaced = self.replaced.iter().find(|old| old.name() == service.name);
+    /// Returns the subject for the services of a plan.
+    pub fn of(plan: &Plan) -> Self {
+        let stack = &plan.stack.name;
+        let rows = plan.steps.iter().map(|step| {
+            let mut row =
+                Row::new(stack, &step.name, step.before.as_ref().or(step.replaced.as_ref()));
+            row.planned = Some(step.action);
 
-            let mut row = Row::new(&self.stack.name, &service.name, before.or(replaced));
-            row.planned = decided.ok().map(|(action, _)| action);
-            let (options, _) = options::read(&service.spec);
-            row.awaits = options
-                .depends_on
-                .into_iter()
+            let dependencies = options::read(&step.spec).0.depends_on.into_iter();
+            row.awaits = dependencies
                 .filter(|dependency| dependency.condition != DependencyCondition::Started)
                 .map(|dependency| dependency.service)
                 .collect();
-            rows.push(row);
-        }
-
-        Subject { stack: self.stack.name.clone(), rows: Some(rows), data_rollback: None }
+            row
+        });
+        Self { stack: stack.clone(), rows: Some(rows.collect()), data_rollback: None }
     }
 }
 

@@ -23,10 +23,9 @@ use types::NodeState;
 use wire::swarm::v1::volume_location::Status;
 
 use self::survey::Container;
-use crate::adoption::{Adoption, Node, Origin, can_adopt, is_refusal, parameter};
-use crate::plan::Plan;
-use crate::remove;
-use crate::volumes::Volumes;
+use crate::adoption::{Adoption, Node, can_adopt, is_refusal, parameter};
+use crate::planner::from_planner;
+use crate::{Deploy, remove, volumes};
 
 /// How long the deploy may take unless the user says otherwise. The project is down meanwhile.
 const DEPLOY_TIMEOUT: Duration = Duration::from_secs(10 * 60);
@@ -130,29 +129,17 @@ fn postpone_replication(stack: &mut Stack) -> Result<()> {
              deploy the project again afterwards",
         );
     }
-    stack.postpone_replication().map_err(|error| crate::places::with_hint(&error))
+    stack.postpone_replication().map_err(|error| from_planner(error.into()))
 }
 
 fn refusal(stack: &str, why: impl std::fmt::Display) -> CliError {
-    CliError::Failed(format!("cannot take over project {stack}, nothing was changed: {why}"))
+    from_planner(deploy_plan::TakeOver::refusal(stack, why))
 }
 
-impl Plan {
-    /// Warns if a new service's project still runs under Docker Compose on a node.
-    pub async fn warn_of_docker_compose(&self, client: &Client) {
-        let project = &self.stack.name;
-        if self.stack.services.iter().all(|service| self.services.contains_key(&service.name)) {
-            return;
-        }
-        let (found, _) = search(client, project).await.unwrap_or_default();
-        for one in found.iter().filter(|one| one.is_running()) {
-            out::note_with_hints(&format!(
-                "warning: project {project} also runs under Docker Compose on node {}\nhint: \
-                 deploy with --take-over to stop it and keep its data",
-                one.node.name
-            ));
-        }
-    }
+/// Returns the names of the nodes on which Docker Compose runs a project.
+pub(crate) async fn nodes_that_run(client: &Client, project: &str) -> Vec<String> {
+    let (found, _) = search(client, project).await.unwrap_or_default();
+    found.into_iter().filter(Found::is_running).map(|found| found.node.name).collect()
 }
 
 impl<'a> TakeOver<'a> {
@@ -232,7 +219,7 @@ impl<'a> TakeOver<'a> {
     /// Refuses to adopt a volume that would be converted to a replicated one. A failed take-over
     /// could not give its data back.
     fn refuse_conversions(&self, stack: &Stack) -> Result<()> {
-        let requested = crate::replication::requested(stack);
+        let requested = deploy_plan::requested_replication(stack);
         let mut names = self.adoptions.iter().map(|adoption| &adoption.volume);
         match names.find(|name| requested.get(*name).is_some_and(|wanted| wanted.is_on())) {
             Some(name) => Err(refusal(
@@ -249,7 +236,7 @@ impl<'a> TakeOver<'a> {
     /// Refuses to choose between the project's data and other data in a volume of the same name.
     /// Also records the volumes that exist already, and leaves those on shared storage unpinned.
     async fn check_volumes(&mut self) -> Result<()> {
-        let volumes = Volumes::list(self.node.client).await?;
+        let volumes = volumes::list(self.node.client).await?;
         for adoption in &mut self.adoptions {
             let name = adoption.volume.clone();
             for location in volumes.copies(&name) {
@@ -296,12 +283,12 @@ impl<'a> TakeOver<'a> {
     ///
     /// # Errors
     /// The cause of the failure, and what became of the project.
-    pub async fn run(&self, plan: Plan, wait: &WaitArgs) -> Result<Option<u64>> {
+    pub async fn run(&self, deploy: Deploy, wait: &WaitArgs) -> Result<Option<u64>> {
         let mut progress = Progress::default();
         let result = tokio::select! {
             biased;
             _ = tokio::signal::ctrl_c() => Err(CliError::Failed("interrupted".to_owned())),
-            result = Box::pin(self.replace(plan, wait, &mut progress)) => result,
+            result = Box::pin(self.replace(deploy, wait, &mut progress)) => result,
         };
 
         let project = &self.stack;
@@ -335,18 +322,12 @@ impl<'a> TakeOver<'a> {
     /// steps for [`Self::undo`].
     async fn replace(
         &self,
-        mut plan: Plan,
+        deploy: Deploy,
         wait: &WaitArgs,
         progress: &mut Progress,
     ) -> Result<Option<u64>> {
-        for adoption in &self.adoptions {
-            if let Origin::Directory(path) = &adoption.origin {
-                plan.bind_in_place(&adoption.volume, path)?;
-            }
-        }
         // A task that waits for an old container would start as soon as that stops.
         self.remove_services().await?;
-        plan.services.retain(|name, _| !self.services.contains(name));
 
         for adoption in &self.adoptions {
             self.node.create(&self.stack, adoption).await?;
@@ -376,7 +357,7 @@ impl<'a> TakeOver<'a> {
             self.node.fill(adoption).await?;
         }
         progress.is_deploying = true;
-        let deploy = Box::pin(plan.apply(self.node.client, wait));
+        let deploy = Box::pin(deploy.apply(self.node.client, wait));
         if wait.timeout.is_some() {
             return deploy.await;
         }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use compose::{BuildInputs, Host, Project, Stack};
-use deploy::Plan;
+use deploy_plan::{Plan, Step};
 use types::git::short;
 use types::image::short_name;
 
@@ -77,11 +77,11 @@ impl ChangedFiles {
         let mut causes = Vec::new();
         let mut hints = BTreeSet::new();
 
-        let planned = plan.planned_images()?;
         let deployed = deploy::services(client, None).await?;
         let commit = variable("GIT_COMMIT");
         for Edit { name, cause } in &self.builds {
-            let Some(image) = planned.get(name) else { continue };
+            let step = plan.steps.iter().find(|step| step.name == *name);
+            let Some(image) = step.map(Step::image) else { continue };
             if commit.as_ref().is_some_and(|commit| is_named_after(image, commit)) {
                 continue;
             }
@@ -103,7 +103,7 @@ impl ChangedFiles {
         }
 
         for Edit { name, cause } in &self.volumes {
-            if let Some(source) = plan.unsent_sources().iter().find(|seed| seed.volume == *name) {
+            if let Some(source) = plan.sources.unsent.iter().find(|seed| seed.volume == *name) {
                 let shown = &source.shown;
                 causes.push(format!("{cause}, but {shown} is copied into its volume only once"));
                 hints.insert(

@@ -1,11 +1,12 @@
 //! What `compose up` does differently for a Git source, whose deploys nobody watches.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::OnceLock;
 
 use compose::{Host, Project, Pull, Service, Stack};
-use deploy::Plan;
 use deploy::builds::Built;
+use deploy_plan::Plan;
 use image_archive::Hasher;
 use manager_client::pin;
 use tonic::Code;
@@ -117,9 +118,9 @@ impl Unattended {
         Ok(())
     }
 
-    /// Returns whether the build node of the source makes any of the images.
-    pub(super) fn has_builds(&self) -> bool {
-        self.node_builds.get().is_some_and(|builds| !builds.contents().is_empty())
+    /// Returns the images that the build node of the source makes.
+    pub(super) fn built_images(&self) -> BTreeSet<String> {
+        self.node_builds.get().map_or_default(NodeBuilds::images)
     }
 
     /// Has the build node make the images that the commit changes.
@@ -139,7 +140,7 @@ impl Unattended {
     }
 
     /// Says in a dry run what [`Self::build`] would do.
-    pub(super) async fn preview_builds(&self, client: &Client, stack: &mut Stack) -> Result<()> {
+    pub(super) async fn preview_builds(&self, client: &Client, stack: &Stack) -> Result<()> {
         let Some(builds) = self.node_builds.get() else { return Ok(()) };
         builds.preview(client, stack).await
     }

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use deploy_plan::Action;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use manager_client::client::Client;
@@ -21,7 +22,6 @@ use wire::swarm::v1::exec_output::Output;
 use wire::swarm::v1::{ConnectTask, ExecInput};
 
 use super::row::Row;
-use crate::plan::Action;
 
 /// How long a server may take to listen after the deploy has ended.
 const PATIENCE: Duration = Duration::from_secs(4);

@@ -8,6 +8,8 @@
 
 use std::time::Duration;
 
+use deploy_plan::Action;
+use deploy_plan::spec::is_scheduled;
 use docker_cli::spec::mode;
 use manager_client::wait;
 use types::message::{self, FailedTask, NonZeroExit};
@@ -15,8 +17,6 @@ use wire::api::update_status::UpdateState;
 use wire::api::{self, TaskState};
 use wire::swarm::v1::service_progress::Phase;
 use wire::swarm::v1::{ServiceProgress, TaskProgress};
-
-use crate::plan::{Action, is_scheduled};
 
 /// How long a wait must last before its limit is shown. Most are over sooner.
 const WAIT_LIMIT_DELAY: Duration = Duration::from_secs(15);

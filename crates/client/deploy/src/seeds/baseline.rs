@@ -19,7 +19,7 @@ use manager_client::error::Result;
 use manager_client::resolve;
 use manager_client::secret_config::{Kind, NewEntry};
 
-use crate::plan::exact_match;
+use crate::cluster::exact_match;
 
 /// Begins the config. A later format gets another number.
 const HEADER: &[u8] = b"baseline 1\n";
@@ -92,7 +92,7 @@ pub struct SourceVersions {
 
 impl Baseline {
     /// Reads a source as it is now.
-    pub(super) fn of_source(seed: &Seed) -> io::Result<Self> {
+    pub(crate) fn of_source(seed: &Seed) -> io::Result<Self> {
         let mut baseline = Self::default();
         for file in seed.files()? {
             baseline.set(&file.relative, Fingerprint::of_file(&file)?);
@@ -119,13 +119,13 @@ impl Baseline {
     }
 
     /// Returns whether a file has a version that none of the records has.
-    pub(super) fn has_version_beyond(&self, records: &[Self]) -> bool {
+    pub(crate) fn has_version_beyond(&self, records: &[Self]) -> bool {
         let is_recorded = |path, version| records.iter().any(|r| r.0.get(path) == Some(version));
         self.0.iter().any(|(path, version)| !is_recorded(path, version))
     }
 
     /// Fetches the versions that were sent to a volume, and those that were left out.
-    pub(super) async fn load_all(client: &Client, volume: &str) -> Result<Vec<Self>> {
+    pub(crate) async fn load_all(client: &Client, volume: &str) -> Result<Vec<Self>> {
         let sent = Self::load(client, volume).await?;
         let left_out = Self::load_config(client, &left_out_name(volume)).await?;
         Ok(sent.into_iter().chain(left_out).collect())

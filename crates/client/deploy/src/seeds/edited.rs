@@ -2,17 +2,15 @@
 //!
 //! Under Docker Compose, a restarted container reads the edited file. Here, only a deploy sends it.
 
-use std::collections::BTreeMap;
-
 use compose::Stack;
+use deploy_plan::spec::container;
 use manager_client::client::Client;
 use manager_client::error::Result;
 use manager_client::resolve::Named;
 use wire::api::Service;
 
 use super::stored;
-use crate::files::{self, File};
-use crate::plan::container;
+use crate::planner::Planner;
 
 /// Whether the configs, secrets or read-only binds of a deployed service differ from the stack's.
 ///
@@ -31,14 +29,14 @@ pub async fn has_edited_files(client: &Client, stack: &Stack, deployed: &Service
         return Ok(true);
     }
 
-    let used = declared.files();
-    let services = BTreeMap::from([(declared.name.clone(), deployed.clone())]);
-    for source in stack.files.iter().filter(|file| used.contains(&(file.kind, &file.name))) {
-        let mut file = File::new(source);
-        file.choose_version(client, &services).await?;
-        if !file.found.is_some_and(|version| files::uses(deployed, &version.id)) {
-            return Ok(true);
-        }
+    let subject = (stack.clone(), declared.clone(), deployed.clone());
+    let mut planner = Planner::new(client);
+    let comparison = planner.ask(move |facts, _| {
+        let (stack, declared, deployed) = &subject;
+        deploy_plan::has_edited_files(stack, declared, deployed, facts.cluster)
+    });
+    if comparison.await? {
+        return Ok(true);
     }
 
     // A large source is mounted from a volume that has the name of its ticket.

@@ -13,6 +13,8 @@ use std::io::{self, BufWriter, Read, Seek};
 use std::os::unix::fs::MetadataExt;
 
 use compose::{STACK_LABEL, Seed};
+use deploy_plan::spec::container;
+use deploy_plan::{Archive, SOURCE_LABEL};
 use docker_cli::parse::filter::Filters;
 use image_archive::Hasher;
 use manager_client::client::{Client, call, map_transport_error};
@@ -28,13 +30,7 @@ use types::seed::{BLOB_LABEL, Ticket, blob_label, parse_blob};
 use wire::swarm::v1::{BlobChunk, ImageBlob};
 
 use super::{has_value, unreadable};
-use crate::file_owners::note_kept_owner;
-use crate::files::File;
-use crate::plan::{Plan, container};
 use crate::remove;
-
-/// Secret label: the volume whose source a ticket or checksum belongs to.
-const SOURCE_LABEL: &str = "swarmctl.content-of";
 
 /// Follows the name of a ticket in the name of its checksum.
 const CHECKSUM_SUFFIX: &str = ".sum";
@@ -94,7 +90,7 @@ async fn differs_only_by_deployer(client: &Client, seed: &Seed, ticket: &str) ->
     Ok(false)
 }
 
-fn checksum(seed: &Seed) -> io::Result<Sha256> {
+pub(crate) fn checksum(seed: &Seed) -> io::Result<Sha256> {
     Ok(seed.pack(Hasher::default(), false)?.finish())
 }
 
@@ -114,74 +110,57 @@ async fn secrets_with(client: &Client, label: &str, value: &str) -> Result<Vec<E
     Kind::Secret.list(client, &filters).await
 }
 
-impl Plan {
-    /// Finds the ticket of an archive of these files that the managers still have.
-    async fn find_reusable_ticket(
-        &self,
-        client: &Client,
-        seed: &Seed,
-        checksum: Sha256,
-    ) -> Result<Option<Entry>> {
-        // Several may fit, and only the deployed one replaces no task.
-        let is_deployed = |ticket: &Entry| self.deployed_content(&ticket.name).is_some();
-        let mut tickets = secrets_with(client, SOURCE_LABEL, &seed.volume).await?;
-        tickets.sort_by_key(|ticket| !is_deployed(ticket));
+/// Finds an archive of these files that the managers still have. Several may fit, and only one that
+/// is `deployed` replaces no task. With `keeps_owners`, that one may have other owners.
+pub(crate) async fn find_archive(
+    client: &Client,
+    seed: &Seed,
+    checksum: Sha256,
+    deployed: &BTreeSet<String>,
+    keeps_owners: bool,
+) -> Result<Option<Archive>> {
+    let mut tickets = secrets_with(client, SOURCE_LABEL, &seed.volume).await?;
+    tickets.sort_by_key(|ticket| !deployed.contains(&ticket.name));
 
-        for ticket in tickets {
-            let Some(blob) = ticket.labels.get(BLOB_LABEL).and_then(|b| parse_blob(b)) else {
+    for Entry { id, name, labels, .. } in tickets {
+        let Some(blob) = labels.get(BLOB_LABEL).and_then(|label| parse_blob(label)) else {
+            continue;
+        };
+
+        let mut has_other_owner = false;
+        let checksum_name = format!("{name}{CHECKSUM_SUFFIX}");
+        if has_value(client, &checksum_name, &checksum.0).await? != Some(true) {
+            let may_differ = keeps_owners && deployed.contains(&name);
+            if !may_differ || !differs_only_by_deployer(client, seed, &name).await? {
                 continue;
-            };
-            let name = format!("{}{CHECKSUM_SUFFIX}", ticket.name);
-            if has_value(client, &name, &checksum.0).await? != Some(true) {
-                let keeps_owners = is_deployed(&ticket) && !self.options.force;
-                if !keeps_owners || !differs_only_by_deployer(client, seed, &ticket.name).await? {
-                    continue;
-                }
-
-                let files = seed.files().map_err(|why| unreadable(seed, why))?;
-                if files.iter().any(|file| seed.owners.may_matter(file.metadata.mode())) {
-                    note_kept_owner(&seed.shown);
-                }
             }
 
-            match commit(client, seed, blob).await {
-                // A restored cluster has the secrets, but not the blobs.
-                Err(CliError::Call { code: Code::NotFound, .. }) => {}
-                result => return result.map(|()| Some(ticket)),
-            }
-        }
-        Ok(None)
-    }
-
-    /// Plans to store a source unless the managers have it, and returns the name of its ticket.
-    pub(super) async fn store(&mut self, client: Option<&Client>, seed: &Seed) -> Result<String> {
-        let checksum = checksum(seed).map_err(|why| unreadable(seed, why))?;
-        if let Some(client) = client
-            && let Some(ticket) = self.find_reusable_ticket(client, seed, checksum).await?
-        {
-            let key = (Kind::Secret, ticket.name.clone());
-            self.file_ids.insert(key, ticket.id);
-            return Ok(ticket.name);
+            let files = seed.files().map_err(|why| unreadable(seed, why))?;
+            has_other_owner = files.iter().any(|file| seed.owners.may_matter(file.metadata.mode()));
         }
 
-        let portable = seed.is_copy.then(|| Portable::of(seed)).transpose();
-        let portable = portable.map_err(|why| unreadable(seed, why))?.map(|sums| sums.own);
-        let key = Key::generate();
-        let seed = seed.clone();
-        let stem: String = seed.volume.chars().take(STEM_BYTES_MAX).collect();
-        // The first 48 bits of the key's ID tell the versions of a source apart.
-        let name = format!("{stem}-{:012x}", u64::from_be_bytes(key.id()) >> 16);
-
-        // The value is known only once the archive is encrypted.
-        let mut ticket = File::new(&seed.secret(&self.stack.name, name.clone(), vec![0]));
-        ticket.new.labels.insert(SOURCE_LABEL.to_owned(), seed.volume.clone());
-        ticket.upload = Some(Upload { seed, key, checksum, portable });
-        self.files.push(ticket);
-        Ok(name)
+        match commit(client, seed, blob).await {
+            // A restored cluster has the secrets, but not the blobs.
+            Err(error) if error.is_not_found() => {}
+            warning => return Ok(Some(Archive { id, name, has_other_owner, warning: warning? })),
+        }
     }
+    Ok(None)
 }
 
 impl Upload {
+    /// Chooses a key for the archive of a source.
+    pub(crate) fn new(seed: &Seed, checksum: Sha256) -> io::Result<Self> {
+        let portable = seed.is_copy.then(|| Portable::of(seed)).transpose()?.map(|sums| sums.own);
+        Ok(Self { seed: seed.clone(), key: Key::generate(), checksum, portable })
+    }
+
+    pub(crate) fn ticket_name(&self) -> String {
+        let stem: String = self.seed.volume.chars().take(STEM_BYTES_MAX).collect();
+        // The first 48 bits of the key's ID tell the versions of a source apart.
+        format!("{stem}-{:012x}", u64::from_be_bytes(self.key.id()) >> 16)
+    }
+
     /// Sends the archive, and creates its secrets. Returns the ID of the ticket.
     pub(crate) async fn send(&self, client: &Client, ticket: &NewEntry) -> Result<String> {
         let seed = &self.seed;
@@ -234,7 +213,10 @@ impl Upload {
                     None => Kind::Secret.create(client, ticket).await?,
                 };
                 ticket_id = Some(created.clone());
-                commit(client, &self.seed, blob).await.map(|()| created)
+                if let Some(warning) = commit(client, &self.seed, blob).await? {
+                    out::note_with_hints(&format!("warning: {}: {warning}", self.seed.shown));
+                }
+                Ok(created)
             };
 
             match attempt.await {
@@ -314,15 +296,13 @@ async fn send_chunks(
     }
 }
 
-async fn commit(client: &Client, seed: &Seed, blob: Blob) -> Result<()> {
+/// Waits until a majority of the managers has the archive, and returns the leader's warning.
+async fn commit(client: &Client, seed: &Seed, blob: Blob) -> Result<Option<String>> {
     let mut store = client.image_store();
     let committed = store.commit_content(ImageBlob::from(blob)).await;
     let failed = |status| CliError::call(&describe_attempt(seed), &map_transport_error(status));
     let warning = committed.map_err(failed)?.into_inner().warning;
-    if !warning.is_empty() {
-        out::note_with_hints(&format!("warning: {}: {warning}", seed.shown));
-    }
-    Ok(())
+    Ok(Some(warning).filter(|warning| !warning.is_empty()))
 }
 
 /// Removes the archives of a stack that no service or kept release uses.

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use deploy_plan::spec::decode_declared;
+use deploy_plan::volume_at;
 use serde_json::Value;
 use types::claim::PIN_LABEL;
 use types::container::{Mount, MountKind};
@@ -10,8 +12,6 @@ use types::seed::{DIRECTORY_LABEL, FILE};
 use types::{Labels, ServiceSpec};
 
 use crate::adoption::{Adoption, Origin, is_anonymous};
-use crate::image_volumes::spec::volume_at;
-use crate::plan::decode_declared;
 
 /// A container of Docker Compose.
 #[derive(Debug, Clone, Default)]
