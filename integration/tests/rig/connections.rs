@@ -1,5 +1,7 @@
 //! Service discovery is consistent across hosts, and replacing a task fails no request.
 
+mod lost_tasks;
+
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 

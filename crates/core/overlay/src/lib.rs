@@ -15,6 +15,7 @@ mod drain;
 mod encryption;
 mod engine_names;
 mod last_endpoints;
+pub mod lost_peers;
 mod mesh;
 mod node_networks;
 pub mod reach;

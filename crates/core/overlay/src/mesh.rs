@@ -110,13 +110,19 @@ impl Backend {
         (!addresses.is_empty()).then_some(Bind::Addresses(addresses))
     }
 
-    /// Describes a task, if it is active and has ingress ports.
+    /// Describes a task, if it has ingress ports, is active, and has not been given up.
     pub(crate) fn of(task: &Task, view: &State, last_endpoints: &LastEndpoints) -> Option<Self> {
         let endpoint = task.endpoint.as_ref()?;
         if !task.is_active() || ingress_ports(endpoint).next().is_none() {
             return None;
         }
         let node = task.node_id?;
+
+        // The other nodes end the connections to a lost task when it leaves the mesh.
+        let record = view.nodes().get(node);
+        if !task.is_runnable() && record.is_some_and(|it| it.status.state == NodeState::Down) {
+            return None;
+        }
 
         let ScopedEndpoint { endpoint, mut matching } = default_ports::apply(view, task, endpoint);
 
@@ -129,7 +135,6 @@ impl Backend {
             }
         }
 
-        let record = view.nodes().get(node);
         let is_last = last_endpoints.contains(task) && record.is_some_and(|n| !n.blocks_mesh());
         Some(Self {
             node,

@@ -19,6 +19,9 @@ pub struct NodeNetworks {
     pub node: NodeId,
     /// The [registry version](crate::Registry::version) of the last update, or 0 if unknown.
     pub version: u64,
+    /// Counts the streams of updates that the node has opened. It may have missed updates, or have
+    /// counted as down, between two of them.
+    pub session: u64,
     /// The networks, by ID.
     pub networks: BTreeMap<NetworkId, Arc<Directory>>,
     /// The addresses from which this node accepts VXLAN packets outside WireGuard.
@@ -37,6 +40,7 @@ impl NodeNetworks {
         Self {
             node,
             version: 0,
+            session: 0,
             networks: BTreeMap::new(),
             senders: Senders::default(),
             mesh: None,

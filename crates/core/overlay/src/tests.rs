@@ -1,6 +1,7 @@
 //! Tests of network updates and DNS resolution.
 
 mod default_ports;
+mod lost_peers;
 mod silent_peers;
 
 use std::net::Ipv4Addr;
@@ -428,7 +429,11 @@ fn the_last_endpoints_keep_their_published_port() {
         |n| Action::Desire { task: TaskId::from_u128(n).unwrap(), state: TaskState::Shutdown };
     harness.apply(stop(1));
     assert_eq!(serving(&harness), [false, true]);
+
+    // A task that is given up leaves the mesh while its node is down.
     harness.apply(stop(2));
+    assert_eq!(harness.registry.mesh.as_ref().unwrap().backends.len(), 1);
+    harness.set_node(THERE, NodeState::Ready, "192.0.2.2");
     assert_eq!(serving(&harness), [false, false]);
 }
 

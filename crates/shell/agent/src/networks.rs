@@ -79,6 +79,7 @@ async fn apply_updates(
     desired: &watch::Sender<Option<NodeNetworks>>,
 ) -> Result<(), Status> {
     let mut networks = NodeNetworks::new(node);
+    networks.session = desired.borrow().as_ref().map_or(0, |last| last.session) + 1;
     let mut next = Some(first);
     while let Some(message) = next {
         let NetworkNews { more, version, .. } = message;

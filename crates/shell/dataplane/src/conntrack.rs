@@ -172,6 +172,49 @@ fn warn_about_attempts(error: &io::Error) {
     });
 }
 
+/// An answered TCP connection whose destination is translated.
+#[derive(Debug, Clone)]
+pub(crate) struct Translated {
+    pub(crate) client: SocketAddr,
+    pub(crate) flow: Flow,
+    /// The reply tuple, which cannot match a later connection to another task.
+    tuple: Vec<u8>,
+}
+
+/// Lists the open connections of the current namespace that have a translated destination.
+pub(crate) fn translated_connections() -> io::Result<Vec<Translated>> {
+    let socket = open_socket()?;
+    let mut found = Vec::new();
+    for family in [Family::V4, Family::V6] {
+        call(&socket, family, CT_GET, NLM_F_DUMP, &only_protocol(TCP), |entry| {
+            found.extend(parse_translated(entry));
+        })?;
+    }
+    Ok(found)
+}
+
+/// Deletes the entries of connections of the current namespace.
+pub(crate) fn delete(connections: &[Translated]) -> io::Result<()> {
+    let socket = open_socket()?;
+    connections.iter().try_for_each(|Translated { client, tuple, .. }| {
+        call_for_entry(&socket, Family::of(client.ip()), CT_DELETE, tuple, |_| {})
+    })
+}
+
+fn parse_translated(entry: &[u8]) -> Option<Translated> {
+    let status = u32::from_be_bytes(*find(entry, CTA_STATUS)?.first_chunk()?);
+    let is_closed = matches!(find_nested(entry, TCP_STATE), Some([TCP_TIME_WAIT | TCP_CLOSE]));
+    if is_closed || status & IPS_DST_NAT == 0 || status & IPS_SEEN_REPLY == 0 {
+        return None;
+    }
+
+    Some(Translated {
+        client: parse_end(find(entry, CTA_TUPLE_ORIG)?, SOURCE, TCP)?,
+        flow: parse_flow(entry, TCP)?,
+        tuple: nested(CTA_TUPLE_REPLY, find(entry, CTA_TUPLE_REPLY)?),
+    })
+}
+
 /// Deletes the closed TCP connections of a container that no longer gets new ones.
 ///
 /// The engine does the same when the container stops, but deletes each entry by the client's

@@ -24,6 +24,7 @@
 //! | `wireguard` | traffic encryption |
 //! | `replication_link` | carries the replication of volumes through WireGuard |
 //! | `drain`, `conntrack` | connection draining, and removal of stale flows |
+//! | `lost_connections` | ends the connections to lost tasks |
 //! | `probe`, `firewall`, `problems` | detection of network problems |
 //! | `silence` | steers traffic away from peers that miss their probes |
 //! | `changes` | lets periodic checks pause while the kernel announces no change |
@@ -46,6 +47,7 @@ mod firewall;
 pub mod floating;
 mod host;
 mod listeners;
+mod lost_connections;
 mod mesh;
 mod mtu;
 mod namespace;

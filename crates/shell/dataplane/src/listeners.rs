@@ -235,8 +235,13 @@ fn parse_socket(line: &str, protocol: Protocol) -> Option<SocketAddr> {
         return None;
     }
 
+    parse_address(local)
+}
+
+/// Reads one end of a socket in `/proc/net/tcp` or its siblings.
+pub(crate) fn parse_address(text: &str) -> Option<SocketAddr> {
     // The kernel prints each 32 bits of an address as a number in the machine's byte order.
-    let (digits, port) = local.split_once(':')?;
+    let (digits, port) = text.split_once(':')?;
     let mut bytes = Vec::new();
     for start in (0..digits.len()).step_by(8) {
         bytes.extend(u32::from_str_radix(digits.get(start..start + 8)?, 16).ok()?.to_ne_bytes());

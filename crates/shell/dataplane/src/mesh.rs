@@ -30,6 +30,7 @@ use types::mtu::ETHERNET;
 use types::{NodeId, Subnet, TaskId, dual_stack};
 
 use self::targets::{LocalBackend, LocalBackends, PortTargets};
+pub(crate) use self::tunnel::far_end;
 use self::tunnel::{BRIDGES, Tunnels};
 use crate::conntrack::Attempts;
 use crate::family::{Family, has_ipv6};

@@ -1,7 +1,7 @@
 //! Reconciles this node's kernel with the network state from the managers.
 //!
 //! A [`Plane`] takes two inputs through watch channels: the desired networks from the agent, and
-//! the running processes from the executor. Five background tasks follow them:
+//! the running processes from the executor. Six background tasks follow them:
 //!
 //! - The [`Reconciler`] programs the networks, the IPv6 uplinks and the routing mesh. It publishes
 //!   what it has applied, which starting and stopping tasks wait for.
@@ -9,6 +9,7 @@
 //! - [`replication_link::run`] maintains the link that replicates volumes.
 //! - [`probe_peers`] checks that the other nodes are reachable.
 //! - [`Silence::steer`] leaves those that are not out of what the reconciler and DNS see.
+//! - [`lost_connections::run`] ends the connections to lost tasks.
 //!
 //! A failure does not end a task. It is listed in [`Problems`], and retried. See
 //! `design/networks.md`.
@@ -51,7 +52,7 @@ use crate::segment::{self, Segment};
 use crate::sender_filter::{self, SenderFilter};
 use crate::silence::Silence;
 use crate::uplink::{self, Uplinks};
-use crate::{dns, drain, family, host, wireguard};
+use crate::{dns, drain, family, host, lost_connections, wireguard};
 
 /// The delay before a failed change is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -169,7 +170,7 @@ pub struct Plane {
     /// Ends the tasks that change the kernel, each after its present step.
     stop: CancellationToken,
     workers: TaskTracker,
-    _tasks: [AbortOnDropHandle<()>; 5],
+    _tasks: [AbortOnDropHandle<()>; 6],
 }
 
 /// A network on this node, and its DNS server.
@@ -188,9 +189,7 @@ impl Plane {
         let (running, running_rx) = watch::channel(Running::new());
         let (processes_tx, applied_processes) = watch::channel(Running::new());
 
-        let problems = Problems::default();
-        let blocked = on_own_thread(|| Ok(firewall::blocked_mesh())).await;
-        problems.set(Topic::BlockedMesh, blocked.ok().flatten());
+        let problems = initial_problems().await;
         let wireguard = wireguard::Status::new().await;
 
         let stop = CancellationToken::new();
@@ -212,6 +211,13 @@ impl Plane {
             problems.clone(),
             stop.clone(),
         ));
+        let ending = lost_connections::run(
+            desired_rx.clone(),
+            running_rx.clone(),
+            problems.clone(),
+            stop.clone(),
+        );
+        let ending = workers.spawn(ending);
         let channels = Channels {
             desired: steered_rx,
             running: running_rx,
@@ -244,7 +250,8 @@ impl Plane {
             wireguard,
             stop,
             workers,
-            _tasks: [reconciler, steering, prober, tunnel, link].map(AbortOnDropHandle::new),
+            _tasks: [reconciler, steering, prober, tunnel, link, ending]
+                .map(AbortOnDropHandle::new),
         })
     }
 
@@ -412,6 +419,14 @@ async fn check_machine() -> Result<(), CommandError> {
         segment::probe(directory, dummy_network.node).await?;
     }
     Ok(())
+}
+
+/// Finds the problems that the node's first description must have.
+async fn initial_problems() -> Problems {
+    let problems = Problems::default();
+    let blocked = on_own_thread(|| Ok(firewall::blocked_mesh())).await;
+    problems.set(Topic::BlockedMesh, blocked.ok().flatten());
+    problems
 }
 
 /// Loads kernel modules. Failures are ignored, because the features may be built in.

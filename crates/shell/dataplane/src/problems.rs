@@ -30,6 +30,7 @@ pub(crate) enum Topic {
     Peers,
     Routes,
     Ports,
+    LostConnections,
 }
 
 /// The current problems. Clones share them.

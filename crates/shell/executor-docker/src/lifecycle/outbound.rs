@@ -4,6 +4,7 @@
 //! while it lasts, so a preview starts alone, and only while no other task is starting.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -109,9 +110,9 @@ impl Lifecycle {
 
         filters.applied.retain(|id, applied| running.contains(id) && *applied == closed);
         for id in running {
-            if !filters.applied.contains_key(&id) {
-                self.filter_or_kill(&id, &closed).await?;
-                filters.applied.insert(id, closed.clone());
+            if let Entry::Vacant(unfiltered) = filters.applied.entry(id) {
+                self.filter_or_kill(unfiltered.key(), &closed).await?;
+                unfiltered.insert(closed.clone());
             }
         }
 
