@@ -273,7 +273,7 @@ fn a_demoted_manager_keeps_no_backup_of_the_old_state() -> Result<()> {
 
 #[test]
 #[ignore = "soak: upgrades a cluster of 0.2.0"]
-fn a_cluster_of_0_2_0_takes_its_claims_from_running_tasks_and_pins_when_told() -> Result<()> {
+fn a_cluster_of_0_2_0_takes_its_claims_from_running_tasks_and_pins_them() -> Result<()> {
     let Some(old) = Release::V0_2_0.programs()? else {
         return Ok(());
     };
@@ -293,11 +293,9 @@ fn a_cluster_of_0_2_0_takes_its_claims_from_running_tasks_and_pins_when_told() -
     let volumes = "volume ls --format={{.Name}},{{.Node}},{{.Status}}";
 
     cluster.upgrade_at_once()?;
-    shows(&cluster, volumes, "data,n2,unprotected")?;
-    assert_has(ctl(&cluster, "cluster status")?.err, "volume pinning is off");
+    shows(&cluster, volumes, "data,n2,pinned")?;
     cluster.wait_running(0, "db", 1, SOON)?;
 
-    ctl(&cluster, "cluster update --volumes=pin")?.ok()?;
     ctl(&cluster, "node update --availability=active n1")?.ok()?;
     cluster.kill(1)?;
     shows(&cluster, "service ps --no-trunc db", "waiting for node n2")?;

@@ -89,9 +89,6 @@ fn a_cluster_that_cannot_replicate_refuses_the_deploy_with_a_remedy() -> Result<
 
     cluster.join(0, Role::Manager, &[])?;
     cluster.join(0, Role::Manager, &[])?;
-    ctl(cluster, "cluster update --volumes warn")?.ok()?;
-    let stderr = project(cluster, UP, REPLICATED)?.refused(1)?;
-    advice("run `swarmctl cluster update --volumes pin`").printed_in(&stderr)?.run(cluster, 0)?;
     let _one_node = Nodes::play(cluster, &[1])?;
     let stderr = project(cluster, UP, REPLICATED)?.refused(1)?;
     assert_has(&stderr, "no second node can hold a copy");

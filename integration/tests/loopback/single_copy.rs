@@ -1,4 +1,4 @@
-//! Under `compose up`, a volume or host path is one copy, and its services share a node.
+//! Under every client, a volume or host path is one copy, and its services share a node.
 
 use std::collections::BTreeSet;
 
@@ -106,11 +106,10 @@ volumes: {uploads: }";
 
 const BOTH: [(&str, usize); 2] = [("web", 3), ("db", 1)];
 
-/// Deploys [`UPLOADS`] again where it has Swarm's placement, and then chooses one copy.
+/// Deploys [`UPLOADS`] again where its replicas have separate copies, and then chooses one copy.
 fn keeps_its_placement_until_the_user_chooses(cluster: &mut Cluster) -> Result<()> {
     let (before, home) = (running(cluster, &BOTH)?, nodes(cluster, &[("db", 1)])?);
     let again = deploy(cluster, UP, UPLOADS)?;
-    assert_has(&again.err, "see different data in volume \"shop_uploads\"");
     assert_eq!(again.ok()?.matches("unchanged service").count(), 2);
     assert_eq!(running(cluster, &BOTH)?, before);
     let split = "has separate copies on nodes n1, n2, n3";
@@ -120,7 +119,7 @@ fn keeps_its_placement_until_the_user_chooses(cluster: &mut Cluster) -> Result<(
     let refusal = deploy(cluster, UP, &chosen)?.refused(1)?;
     assert_has(&refusal, split);
     assert_eq!(running(cluster, &BOTH)?, before);
-    advice("`swarmctl volume pin --all-slots {volume} NODE`, and deploy")
+    advice("`swarmctl volume pin --all-slots {volume} NODE`; to keep")
         .printed_in(&refusal)?
         .with(&["n2"])
         .run(cluster, 0)?;
@@ -136,16 +135,44 @@ fn keeps_its_placement_until_the_user_chooses(cluster: &mut Cluster) -> Result<(
 }
 
 #[test]
-fn a_stack_keeps_the_placement_of_swarm_until_the_user_chooses() -> Result<()> {
-    let cluster = &mut three_nodes()?;
+fn replicas_share_one_copy_under_each_client_without_a_key() -> Result<()> {
+    let cluster = &three_nodes()?;
     let file = UPLOADS.replace("image: a", "image: a, restart: always");
-    let deployed = deploy(cluster, DEPLOY, &file)?;
-    assert_has(&deployed.err, "see different data");
-    deployed.ok()?;
-    // The dialects have different defaults, so the first `compose up` replaces the tasks.
-    let home = nodes(cluster, &[("db", 1)])?;
+    deploy(cluster, DEPLOY, &file)?.ok()?;
+    let home = nodes(cluster, &[("web", 3)])?;
+    assert_eq!(home.len(), 1);
+
+    let mount = "--mount=src=shop_uploads,dst=/data,readonly";
+    ctl(
+        cluster,
+        &format!("service create -d --no-resolve-image --name=shop_cdn --replicas=2 {mount} a"),
+    )?
+    .ok()?;
+    assert_eq!(nodes(cluster, &[("cdn", 2)])?, home);
+    Ok(())
+}
+
+#[test]
+fn stack_deploy_continues_a_project_of_compose_up_without_consent() -> Result<()> {
+    let cluster = &three_nodes()?;
+    let file = UPLOADS.replace("image: a", "image: a, restart: always");
+    deploy(cluster, UP, &file)?.ok()?;
+    let homes = nodes(cluster, &BOTH)?;
+
+    deploy(cluster, DEPLOY, &file)?.ok()?;
+    assert_eq!(nodes(cluster, &BOTH)?, homes);
+    Ok(())
+}
+
+#[test]
+fn replicas_keep_their_separate_copies_until_the_user_chooses() -> Result<()> {
+    let cluster = &mut three_nodes()?;
+    let limited =
+        UPLOADS.replace("replicas: 3", "replicas: 3, placement: {max_replicas_per_node: 1}");
+    deploy(cluster, DEPLOY, &limited.replace("image: a", "image: a, restart: always"))?.ok()?;
+
     deploy(cluster, UP, UPLOADS)?.ok()?;
-    assert_eq!(nodes(cluster, &[("db", 1)])?, home);
+    assert_eq!(nodes(cluster, &[("web", 3)])?, ["n1", "n2", "n3"]);
     keeps_its_placement_until_the_user_chooses(cluster)
 }
 

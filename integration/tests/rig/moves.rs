@@ -199,8 +199,6 @@ fn a_database_under_load_moves_without_losing_an_acknowledged_commit() -> Result
         println!("{acknowledged} commits were acknowledged, and {stored} are stored");
         assert!(stored >= acknowledged);
         acknowledged = stored;
-        // The task also follows its volume when the claim is only a preference.
-        ctl(cluster, 0, "cluster update --volumes warn")?.ok()?;
     }
     cluster.wait("the node to report its earlier copy", SLOW, |cluster| {
         let listed = ctl(cluster, 0, "volume ls")?.ok()?;

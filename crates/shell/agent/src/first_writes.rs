@@ -8,14 +8,13 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use tokio::net::unix::pipe::Receiver;
 
 /// The maximum number of directories to watch. The regular reports cover the others.
 const DIRECTORIES_MAX: usize = 2_000;
 
 /// A watch on some volumes.
-pub(crate) struct FirstWrites(Option<AsyncFd<OwnedFd>>);
+pub(crate) struct FirstWrites(Option<Receiver>);
 
 impl FirstWrites {
     /// Begins to watch these directories, and those below them.
@@ -25,10 +24,9 @@ impl FirstWrites {
         }
 
         let watched = tokio::task::spawn_blocking(move || watch_trees(directories)).await;
-        let registered = watched
-            .map_err(io::Error::other)
-            .flatten()
-            .and_then(|events| AsyncFd::with_interest(events, Interest::READABLE));
+        // The queue of events is read like a pipe.
+        let registered =
+            watched.map_err(io::Error::other).flatten().and_then(Receiver::from_owned_fd_unchecked);
         if let Err(error) = &registered {
             tracing::debug!(%error, "cannot watch the volumes of images; continuing");
         }

@@ -102,44 +102,6 @@ fn a_service_that_could_never_reach_its_volumes_is_refused_with_a_remedy() -> Re
     Ok(())
 }
 
-#[test]
-fn a_cluster_without_pinning_warns_before_and_after_an_empty_start() -> Result<()> {
-    let cluster = &mut with_database()?;
-    ctl(cluster, "cluster update --volumes=warn")?.ok()?;
-    let drained = ctl(cluster, "node drain n2")?.err;
-    assert_has(&drained, "task db.1 will leave node n2 without the data of volume");
-    wait_on(cluster, "db", "n1")?;
-    ctl(cluster, "node update --availability=active n2")?.ok()?;
-    let output = wait_output(cluster, "cluster status", "its earlier data is on node n2")?;
-    advice("run `swarmctl volume pin {volume} NODE` with the node whose")
-        .printed_in(&output[output.find("its earlier data").unwrap_or(0)..])?
-        .with(&["n2"])
-        .run(cluster, 0)?;
-    wait_on(cluster, "db", "n2")?;
-
-    let mount = "--mount=src=data,dst=/d,volume-label=swarm.volume.pin=true";
-    // A command that detaches prints no warnings.
-    let create = "service create --no-resolve-image --update-monitor=100ms --timeout=60s";
-    let twin = format!("{create} --name=twin --constraint=node.hostname==n1 {mount} a");
-    let warned = ctl(cluster, &twin)?.err;
-    wait_on(cluster, "twin", "n1")?;
-    let output = ctl(cluster, "cluster update --volumes=pin")?.refused(1)?;
-    advice("select the copy to use with `swarmctl volume pin {volume} NODE`;")
-        .printed_in(&output)?
-        .with(&["n1"])
-        .run(cluster, 0)?;
-    wait_on(cluster, "db", "n1")?;
-    advice("until you run `swarmctl cluster update --volumes pin`")
-        .printed_in(&warned)?
-        .run(cluster, 0)?;
-    wait_output(cluster, "volume ls", "pinned")?;
-    ctl(cluster, "cluster update --volumes=warn")?.ok()?;
-    advice("turn pinning on with `swarmctl cluster update --volumes pin`")
-        .printed_in(&drained)?
-        .run(cluster, 0)?;
-    wait_output(cluster, "volume ls", "pinned").map(drop)
-}
-
 /// Generations need an engine, so `rig/generations.rs` triggers these messages.
 #[test]
 fn the_commands_for_a_superseded_copy_work() -> Result<()> {
