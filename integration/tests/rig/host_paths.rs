@@ -217,3 +217,26 @@ fn a_bind_of_the_root_or_of_the_engines_directory_starts_and_is_not_pinned() -> 
     assert_eq!(ctl(&cluster, 0, "volume ls -q")?.ok()?.trim(), "");
     Ok(())
 }
+
+#[test]
+#[ignore = "soak: waits for several reports of volumes"]
+fn a_service_runs_where_its_files_are_and_keeps_an_anonymous_volume() -> Result<()> {
+    let Some(cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    sh(&cluster, 2, "mkdir -p /srv/media; echo film > /srv/media/film")?;
+    sh(&cluster, 1, "mkdir -p /srv/media")?;
+
+    let create = "service create --no-resolve-image --update-monitor=1ms --stop-signal=SIGKILL";
+    let media = "--mount=type=bind,src=/srv/media,dst=/media,readonly";
+    ctl(&cluster, 0, &format!("{create} --name=player --replicas=2 {media} busybox sleep 900"))?
+        .ok()?;
+    assert_eq!(cluster.rig()?.containers(2, "player")?.len(), 2);
+
+    let own = "--constraint=node.hostname==n1 --mount=type=volume,dst=/own";
+    ctl(&cluster, 0, &format!("{create} --name=db {own} busybox sleep 900"))?.ok()?;
+    exec(&cluster, 1, "db", &["sh", "-c", "echo row > /own/rows"])?;
+    ctl(&cluster, 0, "service update --force db")?.ok()?;
+    assert_eq!(exec(&cluster, 1, "db", &["cat", "/own/rows"])?, "row");
+    Ok(())
+}

@@ -16,7 +16,9 @@ fn docker(cluster: &Cluster, node: usize, line: &str) -> Result<String> {
 /// Creates a service on a node that writes its name to a volume. Returns the container name.
 fn writer(cluster: &Cluster, node: usize, name: &str, mount: &str) -> Result<String> {
     let place = format!("--constraint=node.hostname=={}", cluster.node(node).name);
-    let flags = [&place, "--update-monitor=200ms", "--mount", mount];
+    // Without the label, the node would give an anonymous volume a name.
+    let anonymous = "--container-label=swarm.volume.image=false";
+    let flags = [&place, "--update-monitor=200ms", anonymous, "--mount", mount];
     let script = format!("echo {name} >> /d/log; sleep 900");
     service(cluster, 0, name, &flags, &["sh", "-c", &script])?;
     Ok(cluster.rig()?.containers(node + 1, name)?.concat())

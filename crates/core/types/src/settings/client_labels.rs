@@ -116,6 +116,8 @@ pub static CLIENT_LABELS: &[ClientLabel] = &[
     row("swarmctl.sealed", &[Network], &[Client], &[Leader, Agent], Deployer),
     row("swarmctl.sources", &[Service], &[Client], &[Client, Leader], Deployer),
     row("swarmctl.srv.", &[Service], &[User], &[Leader], Deployer),
+    // It is in the spec of a standalone container's task, and only raises a problem.
+    row("swarmctl.standalone.writes", &[Service], &[EngineApi], &[Leader], Deployer),
     // It only takes privileges away.
     row("swarmctl.unapproved-variables", &[Service], &[Client], &[Client, Leader], Deployer),
     row("swarmctl.version-of", &[Secret, Config], &[Client], &[Client, Leader], Deployer),
