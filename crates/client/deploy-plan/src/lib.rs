@@ -9,7 +9,6 @@
 
 mod actions;
 mod backups;
-mod check;
 mod conflicts;
 mod diff;
 mod error;
@@ -22,6 +21,7 @@ mod identity;
 mod image_volumes;
 mod images;
 mod joining;
+mod leader;
 mod logins;
 mod method;
 mod no_cluster;

@@ -14,7 +14,7 @@ use crate::image_volumes::Unnamed;
 use crate::images::Image;
 use crate::{
     Error, Facts, Harms, Method, Notes, OnHarm, Plan, Request, Result, Sources, Step, actions,
-    backups, check, conflicts, file_owners, host_paths, image_volumes, images, logins, method,
+    backups, conflicts, file_owners, host_paths, image_volumes, images, leader, logins, method,
     one_off, places, platforms, port_defaults, renames, replication, sequence, sources, specs,
     take_over,
 };
@@ -139,7 +139,7 @@ fn draft<'a>(
     // The specs are complete now, except for the nodes that the leader chooses.
     let specs = specs::complete_all(&draft)?;
     platforms::refuse_unrunnable(&draft, &specs, cluster)?;
-    let answer = check::ask_leader(&draft, specs, cluster, notes)?;
+    let answer = leader::ask(&draft, specs, cluster, notes)?;
     draft.first_nodes = answer.first_nodes;
     draft.harms = answer.harms;
 

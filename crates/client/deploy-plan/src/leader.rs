@@ -12,7 +12,7 @@ use crate::{Cluster, File, Notes, Result};
 const HINT_PREFIX: &str = "\nhint: ";
 
 /// Fails if the leader refuses a change. Its harms are shown when the user is asked.
-pub(crate) fn ask_leader(
+pub(crate) fn ask(
     draft: &Draft<'_>,
     specs: Vec<ServiceSpec>,
     cluster: &dyn Cluster,
