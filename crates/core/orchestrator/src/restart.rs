@@ -41,6 +41,9 @@ const BACKOFF_DELAY_MAX: Duration = Duration::from_secs(60);
 /// restart delay plus this margin.
 const EARLY_EXIT: Duration = Duration::from_secs(10);
 
+/// How long a task without a configured delay must have lived to be restarted at once.
+const SETTLED_AFTER: Duration = Duration::from_secs(10);
+
 /// How many consecutive rejections are retried on another node immediately. The default task
 /// history keeps one more rejection than this, which is enough to detect that the limit is passed.
 const QUICK_REJECTIONS_MAX: usize = 3;
@@ -169,7 +172,19 @@ pub(crate) fn delay(
     };
     let failed = |task: &&Arc<Task>| task.status.has_failed();
     let early_exits = || slot.tasks().filter(is_earlier).rev().take_while(ended_quickly);
-    backoff_delay(base, early_exits().count(), early_exits().take_while(failed).count())
+    let ends = early_exits().count();
+    if ends <= 1 && predecessor.is_some_and(|task| is_restarted_at_once(task)) {
+        return DELAY_MIN;
+    }
+    backoff_delay(base, ends, early_exits().take_while(failed).count())
+}
+
+/// Whether the crash of a task needs no delay, unless it follows another. Waiting only helps a task
+/// that cannot start, and Docker Compose does not wait either.
+fn is_restarted_at_once(task: &Task) -> bool {
+    let has_delay = task.spec().restart.as_ref().is_some_and(|policy| policy.delay.is_some());
+    let has_settled = reached_at(task).since(task.meta.created_at) >= SETTLED_AFTER;
+    task.status.state == TaskState::Failed && has_settled && !has_delay
 }
 
 /// Returns when the next attempt may start alongside a running task, after `last` has ended.

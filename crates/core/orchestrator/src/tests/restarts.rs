@@ -41,6 +41,28 @@ fn replaced_after_the_delay(history: i64) {
 }
 
 #[test]
+fn only_a_first_crash_without_a_configured_delay_is_restarted_at_once() {
+    let are_back_at_once = |policy| {
+        let mut spec = replicated(1);
+        spec.task.restart = policy;
+        let mut c = Cluster::new(2, spec);
+        c.settle();
+
+        let crash = |lifetime: u32| {
+            c.run(lifetime * SECOND);
+            let victim = c.running()[0].id;
+            c.fail(victim);
+            c.run(SECOND / 2);
+            !c.running().is_empty()
+        };
+        [25, 25, 100].map(crash)
+    };
+
+    assert_eq!(are_back_at_once(None), [true, false, true]);
+    assert_eq!(are_back_at_once(Some(types::defaults::RESTART_POLICY)), [false; 3]);
+}
+
+#[test]
 fn the_delay_survives_a_leader_change() {
     let mut c = Cluster::new(2, replicated(1));
     c.settle();
