@@ -1,5 +1,6 @@
 //! A project's data on real engines: image volumes, its own files, and coming from Docker Compose.
 
+mod edits;
 mod owners;
 mod protection;
 

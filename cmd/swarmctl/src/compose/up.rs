@@ -4,7 +4,7 @@ mod build_sections;
 mod changed_files;
 pub(super) mod unattended;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use rpc::Refusal;
 
 pub(super) use self::unattended::Unattended;
 use super::build::{self, Builds, Images};
+use super::sync::Edits;
 use super::{ProjectArgs, images_from, report};
 use crate::client::Client;
 use crate::error::{CliError, Result};
@@ -266,8 +267,13 @@ struct Deploy<'a> {
 }
 
 impl Deploy<'_> {
-    async fn run(self, request: Request, images: &mut Images<'_>) -> Result<()> {
+    async fn run(self, mut request: Request, images: &mut Images<'_>) -> Result<()> {
+        let Edits { transfer, versions } =
+            Box::pin(Edits::plan(self.client, &request.stack)).await?;
+        request.sends_files = transfer.changes_files();
+
         let mut planner = Planner::new(self.client);
+        planner.note_sources(versions);
         Box::pin(self.make_images(&request, &mut planner, images)).await?;
 
         let Self { client, args, lease, report, take_over } = self;
@@ -277,6 +283,9 @@ impl Deploy<'_> {
         let mut planned = planner.plan(request, images.built.clone()).await?;
         if let Some(unattended) = &args.unattended {
             unattended.check_plan(client, planned.plan()).await?;
+            if transfer.changes_files() {
+                unattended.hold_for_harms(planned.plan())?;
+            }
         }
         planned.confirm().await?;
 
@@ -288,6 +297,7 @@ impl Deploy<'_> {
                 None => planned.apply(client, &wait).await,
             }
         });
+        let change = Box::pin(transfer.around(change));
         let given = args.members.give(client, Scope::Stack, &name).await?;
         let result = Box::pin(report.follow(client, subject, &wait, change)).await;
         given.end(client, wait.detach, result).await
@@ -357,12 +367,20 @@ async fn preview(
         None => build::preview(connected, &mut request.stack, builds).await?,
     };
 
-    let plan = deploy::preview(client.as_ref(), request).await?;
+    let mut lines = take_over.as_ref().map_or_default(TakeOver::diff);
+    let mut sources = BTreeMap::new();
+    if let Some(client) = connected {
+        let Edits { transfer, versions } = Box::pin(Edits::plan(client, &request.stack)).await?;
+        request.sends_files = transfer.changes_files();
+        lines.extend(transfer.diff());
+        sources = versions;
+    }
+
+    let plan = deploy::preview(client.as_ref(), request, sources).await?;
     if let Some((client, unattended)) = unattended {
         unattended.warn_of_hold(client, &plan).await?;
     }
 
-    let mut lines = take_over.as_ref().map_or_default(TakeOver::diff);
     lines.extend(plan.changes());
     lines.iter().try_for_each(|line| out::print(&out::escape::line(line)))?;
     deploy::refuse_harms(&plan)

@@ -84,7 +84,8 @@ impl DeployArgs {
         if let Some((client, source)) = connected.zip(self.images_from.as_deref()) {
             request.unbuilt = images_from::preview(client, &request.stack, source).await?;
         }
-        let plan = deploy::preview(client.as_ref(), request).await?;
+        let plan =
+            deploy::preview(client.as_ref(), request, std::collections::BTreeMap::new()).await?;
 
         // Standard output is a script, so what becomes of deployed services goes beside it.
         for name in &plan.removed {

@@ -51,6 +51,7 @@ pub(crate) fn choose(
 /// Returns whether the deploy does anything that a release must record.
 fn has_changes(draft: &Draft<'_>, steps: &[Step], settings_checksum: Option<u32>) -> bool {
     draft.request.options.force
+        || draft.request.sends_files
         || draft.removed().next().is_some()
         || steps.iter().any(is_change)
         || settings_checksum.is_some_and(|in_effect| changes_settings(draft, steps, in_effect))

@@ -18,6 +18,9 @@ pub struct Request {
     pub emptied: Vec<String>,
     /// The images that the command has yet to build or to copy, as the files name them.
     pub unbuilt: BTreeSet<String>,
+    /// Whether the command sends edited files into volumes, which a rollback can undo only if the
+    /// deploy is a release.
+    pub sends_files: bool,
     /// For a Git source, the digest of the rendered project. Its services change only through a
     /// release, which the leader can hold back and never carries out twice.
     pub rendered: Option<String>,

@@ -185,7 +185,7 @@ impl Deploy {
                 created.files.insert((file.kind, file.name.clone()), id);
             }
         }
-        seeds::store_baselines(client, &self.plan, &findings.edits).await;
+        seeds::store_baselines(client, &self.plan, &findings.sources).await;
 
         self.created = Some(created.clone());
         Ok(created)

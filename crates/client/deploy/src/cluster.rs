@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use compose::{FileKind, Seed};
+use compose::{FileKind, Seed, SeedSize};
 use deploy_plan::{
     AnonymousMount, Archive, Cluster, Detail, File, Lookup, NewVolume, Probes, Request, Result,
     Search, SourceChange, StoredFile, TargetVolumes, Volumes, unreadable,
@@ -47,6 +47,26 @@ impl RemoteCluster<'_> {
 
     fn ask<T>(&self, answer: impl Future<Output = Result<T, CliError>>) -> Result<T> {
         self.wait(answer).map_err(to_planner)
+    }
+
+    /// Returns the versions of a source's files. A command reads each source only once.
+    fn files_of(&self, seed: &Seed) -> std::io::Result<Baseline> {
+        if let Some(known) = self.findings.borrow().sources.get(&seed.volume) {
+            return Ok(known.clone());
+        }
+
+        let current = Baseline::of_source(seed)?;
+        self.findings.borrow_mut().sources.insert(seed.volume.clone(), current.clone());
+        Ok(current)
+    }
+
+    /// Returns the versions that a volume has been sent, including the edits of this command.
+    fn sent_to(&self, volume: &str) -> Result<Option<Baseline>> {
+        let planned = self.findings.borrow().sent.get(volume).cloned();
+        if planned.is_some() {
+            return Ok(planned);
+        }
+        self.ask(Baseline::load(self.client, volume))
     }
 }
 
@@ -181,16 +201,29 @@ impl Cluster for RemoteCluster<'_> {
         seed: &Seed,
         secrets: &[SecretReference],
     ) -> Result<SourceChange> {
-        self.ask(seeds::change(self.client, stack, seed, secrets))
+        match seed.size() {
+            Ok(SeedSize::Empty(_)) if secrets.is_empty() => Ok(SourceChange::None),
+            Ok(SeedSize::Empty(_)) => Ok(SourceChange::Emptied),
+            Ok(SeedSize::Bytes(bytes)) => match self.sent_to(&seed.volume)? {
+                Some(sent) => Ok(match self.files_of(seed) {
+                    Ok(current) if current == sent => SourceChange::None,
+                    Ok(_) => SourceChange::Edited,
+                    Err(_) => SourceChange::Unknown,
+                }),
+                None => {
+                    self.ask(seeds::change_since_copy(self.client, stack, seed, bytes, secrets))
+                }
+            },
+            Err(_) => Ok(SourceChange::Unknown),
+        }
     }
 
     fn has_new_edits(&self, seed: &Seed) -> Result<bool> {
-        let current = Baseline::of_source(seed).map_err(|why| unreadable(seed, why))?;
-        let records = self.ask(Baseline::load_all(self.client, &seed.volume))?;
+        let current = self.files_of(seed).map_err(|why| unreadable(seed, why))?;
+        let left_out = self.ask(Baseline::load_left_out(self.client, &seed.volume))?;
 
-        let has_new_edits = current.has_version_beyond(&records);
-        self.findings.borrow_mut().edits.insert(seed.volume.clone(), current);
-        Ok(has_new_edits)
+        let records: Vec<_> = self.sent_to(&seed.volume)?.into_iter().chain(left_out).collect();
+        Ok(current.has_version_beyond(&records))
     }
 
     fn archive(

@@ -20,7 +20,7 @@ use crate::Deploy;
 use crate::builds::Built;
 use crate::cluster::RemoteCluster;
 use crate::machine::LocalMachine;
-use crate::seeds::{Baseline, Upload};
+use crate::seeds::{Baseline, SourceVersions, Upload};
 
 /// What a command has found out while it answered the planner.
 #[derive(Default)]
@@ -33,8 +33,10 @@ pub(crate) struct Findings {
     pub checksums: BTreeMap<String, Sha256>,
     /// The archives to send, by the names of their tickets.
     pub uploads: BTreeMap<String, Upload>,
-    /// The files that the project has for each volume whose source is edited.
-    pub edits: BTreeMap<String, Baseline>,
+    /// The files of the writable sources that have been read, by volume.
+    pub sources: BTreeMap<String, Baseline>,
+    /// What volumes will have been sent once the command has sent its edits.
+    pub sent: BTreeMap<String, Baseline>,
 }
 
 /// Makes the plans of one command.
@@ -62,6 +64,14 @@ impl Planner {
             built: Built::default(),
             findings: Findings::default(),
             printed: BTreeSet::new(),
+        }
+    }
+
+    /// Takes the sources that the command has read to send their edits, by their volumes.
+    pub fn note_sources(&mut self, sources: BTreeMap<String, SourceVersions>) {
+        for (volume, SourceVersions { current, sent }) in sources {
+            self.findings.sources.insert(volume.clone(), current);
+            self.findings.sent.insert(volume, sent);
         }
     }
 
@@ -155,9 +165,16 @@ impl Planner {
 ///
 /// # Errors
 /// As [`Planner::plan`].
-pub async fn preview(client: Result<&Client, &CliError>, request: Request) -> Result<Plan> {
+pub async fn preview(
+    client: Result<&Client, &CliError>,
+    request: Request,
+    sources: BTreeMap<String, SourceVersions>,
+) -> Result<Plan> {
+    let mut planner = Planner::with(client.ok().cloned());
+    planner.note_sources(sources);
+
     let why = match client {
-        Ok(client) => match Planner::new(client).make_plan(request.clone()).await {
+        Ok(client) => match planner.make_plan(request.clone()).await {
             Err(error) if error.is(Refusal::NoManager) && client.remote_url().is_none() => {
                 error.to_string()
             }

@@ -8,7 +8,7 @@ mod stored;
 
 use std::collections::BTreeMap;
 
-use compose::{FILES_BYTES_MAX, Seed, SeedSize};
+use compose::{FILES_BYTES_MAX, Seed};
 use deploy_plan::{Plan, SourceChange, target_of};
 use manager_client::client::Client;
 use manager_client::error::{CliError, Result};
@@ -47,29 +47,14 @@ pub(crate) async fn store_baselines(
     }
 }
 
-/// Compares a source with what was last sent to its volume. `secrets` hold the content that the
-/// volume began with.
-pub(crate) async fn change(
+/// Compares a source of `bytes` with the content that its volume began with, which `secrets` hold.
+pub(crate) async fn change_since_copy(
     client: &Client,
     stack: &str,
     seed: &Seed,
+    bytes: u64,
     secrets: &[SecretReference],
 ) -> Result<SourceChange> {
-    let bytes = match seed.size() {
-        Ok(SeedSize::Empty(_)) if secrets.is_empty() => return Ok(SourceChange::None),
-        Ok(SeedSize::Empty(_)) => return Ok(SourceChange::Emptied),
-        Ok(SeedSize::Bytes(bytes)) => bytes,
-        Err(_) => return Ok(SourceChange::Unknown),
-    };
-
-    if let Some(sent) = Baseline::load(client, &seed.volume).await? {
-        return Ok(match Baseline::of_source(seed) {
-            Ok(current) if current == sent => SourceChange::None,
-            Ok(_) => SourceChange::Edited,
-            Err(_) => SourceChange::Unknown,
-        });
-    }
-
     let is_same = match secrets {
         [] => None,
         [ticket] if target_of(ticket) == seed::ticket_target(&seed.volume) => {

@@ -38,7 +38,7 @@ impl Wanted {
         }
     }
 
-    fn step(&self, in_volume: Option<Existing>) -> Step {
+    pub(super) fn step(&self, in_volume: Option<Existing>) -> Step {
         let found = in_volume.map(|existing| existing.fingerprint);
         let sent = found.filter(|found| self.sent.contains(found)).or(self.sent.first().copied());
         Step::of(self.fingerprint, sent, in_volume, Preference::None)

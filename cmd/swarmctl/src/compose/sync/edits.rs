@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use compose::{Seed, Stack};
 use deploy::{Baseline, Fingerprint, SourceVersions, release};
+use rpc::Refusal;
 
 use super::batch::{Batch, Content, Source, Wanted};
 use super::databases::Databases;
@@ -45,7 +46,7 @@ impl<'a> Edits<'a> {
 
             // Without a record, nothing tells an edit from the application's change. The deploy's
             // plan reports that, and an unreadable source.
-            let Some(mut sent) = Baseline::load(client, &seed.volume).await? else { continue };
+            let Some(mut sent) = load_baseline(client, seed).await? else { continue };
             let Ok((current, edited)) = read(seed, &tracked, &sent) else { continue };
 
             if !edited.is_empty() {
@@ -61,6 +62,14 @@ impl<'a> Edits<'a> {
 
         refuse_conflicts(transfer.files(|step| step == Step::Conflict))?;
         Ok(Self { transfer, versions })
+    }
+}
+
+/// On a machine that is not a manager, a dry run checks the files alone.
+async fn load_baseline(client: &Client, seed: &Seed) -> Result<Option<Baseline>> {
+    match Baseline::load(client, &seed.volume).await {
+        Err(error) if error.is(Refusal::NoManager) => Ok(None),
+        loaded => loaded,
     }
 }
 

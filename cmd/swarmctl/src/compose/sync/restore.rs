@@ -98,3 +98,43 @@ fn earliest(saved: Vec<SavedFile>, baseline: &Baseline) -> Vec<Wanted> {
     }
     wanted.into_values().collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn saved(name: &str, content: &str) -> SavedFile {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        let mut builder = tar::Builder::new(Vec::new());
+        builder.append_data(&mut header, name, content.as_bytes()).unwrap();
+
+        let bytes = builder.into_inner().unwrap();
+        let mut archive = tar::Archive::new(bytes.as_slice());
+        let entry = archive.entries().unwrap().next().unwrap().unwrap();
+        SavedFile::read(name.into(), entry).unwrap()
+    }
+
+    #[test]
+    fn the_earliest_version_replaces_any_that_was_sent_and_none_of_the_application() {
+        let mut baseline = Baseline::default();
+        baseline.set("page".as_ref(), saved("page", "third").existing.fingerprint);
+
+        let wanted = earliest(vec![saved("page", "first"), saved("page", "second")], &baseline);
+
+        assert_eq!(wanted.len(), 1);
+        for (in_volume, expected) in [
+            (Some("first"), Step::Nothing),
+            (Some("second"), Step::Update),
+            (Some("third"), Step::Update),
+            (Some("theirs"), Step::Conflict),
+            (None, Step::Conflict),
+        ] {
+            let existing = in_volume.map(|content| saved("page", content).existing);
+            assert_eq!(wanted[0].step(existing), expected, "{in_volume:?}");
+        }
+    }
+}

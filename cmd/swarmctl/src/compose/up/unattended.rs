@@ -153,6 +153,16 @@ impl Unattended {
         }
     }
 
+    /// Holds a commit with harms that nobody has accepted. The leader does so too, but only after
+    /// the edited files have been sent.
+    pub(super) fn hold_for_harms(&self, plan: &Plan) -> Result<()> {
+        let harms = plan.harms.all();
+        if harms.is_empty() || self.accepts_unset {
+            return Ok(());
+        }
+        self.stop(Outcome::Held(Hold::Losses, harms.join("; ")))
+    }
+
     /// Says in a dry run what [`Self::check_plan`] would do.
     pub(super) async fn warn_of_hold(&self, client: &Client, plan: &Plan) -> Result<()> {
         if let Some(why) = self.left_out_by(client, plan).await? {

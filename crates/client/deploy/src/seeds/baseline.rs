@@ -124,11 +124,9 @@ impl Baseline {
         self.0.iter().any(|(path, version)| !is_recorded(path, version))
     }
 
-    /// Fetches the versions that were sent to a volume, and those that were left out.
-    pub(crate) async fn load_all(client: &Client, volume: &str) -> Result<Vec<Self>> {
-        let sent = Self::load(client, volume).await?;
-        let left_out = Self::load_config(client, &left_out_name(volume)).await?;
-        Ok(sent.into_iter().chain(left_out).collect())
+    /// Fetches the versions that the user has left out of a volume.
+    pub(crate) async fn load_left_out(client: &Client, volume: &str) -> Result<Option<Self>> {
+        Self::load_config(client, &left_out_name(volume)).await
     }
 
     /// Fetches the baseline of a volume, if it has one.
