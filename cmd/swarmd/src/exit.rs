@@ -39,6 +39,7 @@ const FINAL: [(u8, Predicate); 3] = {
                 e,
                 E::DiskFailed(_)
                     | E::OldCopy(_)
+                    | E::Superseded(_)
                     | E::DamagedLog { .. }
                     | E::LostLog { .. }
                     | E::KeysLost { .. }

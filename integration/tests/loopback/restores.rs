@@ -216,7 +216,7 @@ fn a_forced_manager_reports_the_majority_that_it_left() -> Result<()> {
 
 /// Rejoins the `former` managers by following the recovered manager's hint.
 fn rejoin_former(cluster: &mut Cluster, former: &[usize], recovered: usize) -> Result<()> {
-    let output = wait_status(cluster, recovered, "from before the recovery")?;
+    let output = wait_status(cluster, recovered, "with an earlier state of the cluster")?;
     former.iter().try_for_each(|node| cluster.kill(*node))?;
     for &node in former {
         let dir = &cluster.node(node).state_dir;

@@ -117,6 +117,13 @@ pub enum StartError {
          --allow-second-cluster for a cluster beside it that runs every service once more"
     )]
     NotLost(ClusterAlive),
+    /// The log says that this is the only manager, but the node at this address is one too.
+    #[error(
+        "cannot start the manager: it has an earlier state of the cluster, which continues without \
+         it at {0}\nhint: move `raft` out of the state directory, and run `swarmd run --manager \
+         {0}`; to keep both clusters, start with --force-new-cluster --allow-second-cluster"
+    )]
+    Superseded(String),
     /// The request to join the raft group failed.
     #[error("cannot join the managers: {0}")]
     Join(String),

@@ -22,6 +22,7 @@ pub mod leader;
 mod log_retention;
 mod manager;
 pub mod offline;
+mod only_manager;
 mod previous;
 pub mod seed;
 pub mod services;

@@ -38,6 +38,7 @@ use crate::history::storage::Storage as HistoryStorage;
 use crate::ingress::service::IngressApi;
 use crate::leader::Leader;
 use crate::log_retention::sync_retention;
+use crate::only_manager;
 use crate::seed::Seed;
 use crate::services::alerts::Alerts;
 use crate::services::builds::BuildBroker;
@@ -367,6 +368,9 @@ impl Manager {
             .map_err(|_| StartError::Address(config.advertise_addr.clone()))?;
         let handle = start_replica(&config, id, machine, peers.clone()).await?;
         raft.install(handle.clone());
+        if matches!(config.origin, Origin::Resume(None)) {
+            Box::pin(only_manager::check(&config, &handle, &store)).await?;
+        }
 
         let cluster = config.cluster_id.to_string();
         let moved = peers.moved();
@@ -375,11 +379,13 @@ impl Manager {
             peer_status::run(raft.clone(), Dialer::member(config.credentials.clone()), id.get());
         let dialer = Dialer::member(config.credentials.clone());
         let former_managers = former_managers::watch(raft.clone(), dialer, config.raft_dir.clone());
+        let removals = former_managers::record_removals(handle.clone(), config.raft_dir.clone());
 
         let log = ReplicatedLog { handle, membership, moved };
         let mut manager = Self::assemble(config, log, store, raft, raft_service);
         manager.spawn(poll_peers);
         manager.spawn(former_managers);
+        manager.spawn(removals);
         manager.spawn_maintenance();
         Ok(manager)
     }

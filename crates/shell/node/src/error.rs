@@ -283,6 +283,9 @@ pub enum NodeError {
     /// The manager's log is an old copy, which may have forgotten a vote.
     #[error("the manager of this node stopped for good: {0}")]
     OldCopy(manager::Failure),
+    /// The manager's log is from its time as the only one, and other managers continue the cluster.
+    #[error(transparent)]
+    Superseded(manager::StartError),
     /// The node was removed from its cluster.
     #[error(
         "this node was removed from its cluster{}; `swarmd leave` makes it forget it, after which \

@@ -651,6 +651,9 @@ impl Supervisor {
                 tracing::warn!(why, "the managers did not let this node's in; it asks again");
                 Ok(())
             }
+            Err(NodeError::Manager(error @ manager::StartError::Superseded(_))) => {
+                Err(NodeError::Superseded(error))
+            }
             started => started.map_err(|error| {
                 let has_peers = !self.other_managers().is_empty();
                 repair::with_remedy(error, &self.dir, has_peers)

@@ -50,9 +50,10 @@ pub enum Problem {
          there are two clusters; {SPLIT_BRAIN_HINT}"
     )]
     SecondCluster(String),
-    /// The manager at this address was left behind by a recovery, and runs with its old log.
+    /// The manager at this address was removed, or left behind by a recovery, and runs with its old
+    /// log.
     #[error(
-        "the former manager at {0} is running with its state from before the recovery, so there \
+        "the former manager at {0} is running with an earlier state of the cluster, so there \
          may be two clusters; {SPLIT_BRAIN_HINT}"
     )]
     FormerManager(String),

@@ -1,0 +1,91 @@
+//! Keeps a manager that has returned with an old disk from leading a cluster of its own.
+//!
+//! A log from the time when the manager was the only one elects it without any other vote. The
+//! cluster may have got other managers since. So before such a manager serves anything, it asks each
+//! node that it knows whether that has become one of them. See `design/recovery.md`.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::State;
+use futures_util::future::join_all;
+use raft_node::{Disk, Handle, Status};
+use raft_store::{ReplicatedStore, former_managers, peer_status, raft};
+use tokio::time::timeout;
+use transport::Dialer;
+use types::NodeId;
+use types::defaults::LISTEN_PORT;
+
+use crate::config::{ManagerConfig, StartError};
+
+/// How long the manager may take to replay its log and elect itself.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A node that is off, or drops the packets, delays the start by this much.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Stops the raft node if it leads alone, and a node that it knows belongs to other managers.
+///
+/// # Errors
+/// With the address of that node.
+pub(crate) async fn check(
+    config: &ManagerConfig,
+    handle: &Handle,
+    store: &ReplicatedStore,
+) -> Result<(), StartError> {
+    let mut statuses = handle.status();
+    let _decided_below = timeout(ELECTION_TIMEOUT, statuses.wait_for(has_started)).await.is_ok();
+
+    let status = handle.status_now();
+    let members = raft::members(&status);
+    if status.ready_term.is_none() || members.len() != 1 {
+        return Ok(());
+    }
+
+    // This manager has chosen to continue without its former managers, and reports them instead.
+    let mut nodes = addresses_of_others(&store.state(), config);
+    let former = former_managers::load(&config.raft_dir);
+    nodes.retain(|(_, addr)| !former.contains(addr));
+
+    let dialer = &Dialer::member(config.credentials.clone());
+    let members = &members;
+    let questions = nodes.into_iter().map(|(node, addr)| async move {
+        let channel = timeout(ANSWER_TIMEOUT, dialer.connect_to(&addr, node)).await.ok()?.ok()?;
+        let answer = peer_status::fetch_status(channel).await;
+        former_managers::is_second_cluster(&answer, members).then_some(addr)
+    });
+    let Some(addr) = join_all(questions).await.into_iter().flatten().next() else {
+        return Ok(());
+    };
+
+    let _the_process_ends_anyway = handle.shutdown(SHUTDOWN_TIMEOUT).await;
+    Err(StartError::Superseded(addr))
+}
+
+/// Whether the raft node leads, or cannot do that by itself.
+fn has_started(status: &Arc<Status>) -> bool {
+    let needs_others = status.applied >= status.committed && status.membership.members.len() != 1;
+    status.ready_term.is_some()
+        || needs_others
+        || status.disk == Disk::Full
+        || status.stopped.is_some()
+}
+
+/// Returns where the other nodes would listen as managers: at the default port, or at this one's.
+fn addresses_of_others(state: &State, config: &ManagerConfig) -> Vec<(NodeId, String)> {
+    let own_port = config.advertise_addr.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+    let ports: BTreeSet<u16> = own_port.into_iter().chain([LISTEN_PORT]).collect();
+
+    let mut addresses = Vec::new();
+    for node in state.nodes().iter().filter(|node| node.id != config.node_id) {
+        if let Ok(ip) = node.status.addr.parse::<IpAddr>() {
+            addresses
+                .extend(ports.iter().map(|port| (node.id, SocketAddr::new(ip, *port).to_string())));
+        }
+    }
+    addresses
+}
