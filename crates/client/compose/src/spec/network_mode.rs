@@ -159,18 +159,19 @@ fn join(builder: &mut Builder<'_>, value: &Field<'_>, owner: &str) -> Result<()>
     set_network_mode(builder, format!("{SERVICE_PREFIX}{full_name}"));
 
     let dependency = &builder.field.value["depends_on"][owner];
-    if is_tunnel_with_check(&declared) && dependency["condition"] != "service_healthy" {
+    let is_linked = networks::links(&builder.field)?.iter().any(|l| l.0 == owner);
+    let is_tunnel = is_tunnel_with_check(&declared);
+    if dependency.is_null() && !is_linked {
+        let until = if is_tunnel { "healthy" } else { "started" };
+        builder.add(List::DependsOn, [format!("{full_name}:{until}")]);
+    } else if is_tunnel && dependency["condition"] != "service_healthy" {
+        // The file may have a reason, such as a check of the owner that calls this service.
         let what = format!(
             "{} can send traffic before {owner} is healthy; to prevent that, add {owner} to \
              depends_on with `condition: service_healthy`",
             builder.name
         );
         context.warn(value, what);
-    }
-
-    let is_linked = networks::links(&builder.field)?.iter().any(|l| l.0 == owner);
-    if dependency.is_null() && !is_linked {
-        builder.add(List::DependsOn, [format!("{full_name}:started")]);
     }
     Ok(())
 }

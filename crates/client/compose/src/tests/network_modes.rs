@@ -144,3 +144,17 @@ fn an_owner_lists_the_ports_that_lead_to_a_database_among_its_members() {
         }
     }
 }
+
+#[test]
+fn a_member_waits_until_a_tunnel_is_healthy_unless_the_file_says_otherwise() {
+    let stack = stack(
+        "
+  a: {IMAGE, network_mode: 'service:vpn'}
+  b: {IMAGE, network_mode: 'service:vpn', depends_on: [vpn]}
+  vpn: {IMAGE, cap_add: [NET_ADMIN], healthcheck: {test: 'true'}}",
+    );
+    let expected =
+        ["shop_a service:shop_vpn shop_vpn:healthy", "shop_b service:shop_vpn shop_vpn:started"];
+    assert_eq!(networking(&stack)[..2], expected);
+    assert_eq!(stack.warnings.iter().filter(|text| text.contains("can send")).count(), 1);
+}
