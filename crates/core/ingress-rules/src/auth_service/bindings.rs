@@ -38,6 +38,32 @@ pub fn follow(draft: &mut Draft, before: &State, changed: ServiceId) -> Result<(
     borrowed::follow(draft, before)
 }
 
+/// Asks for a confirmation of every login service that a short name has found outside its stack.
+/// The routes keep working.
+///
+/// Stored by 0.6.0 or earlier, a binding does not say whether it was guessed. The rise to feature
+/// level 8 therefore calls this once.
+pub fn mark_guesses(draft: &mut Draft) -> Result<()> {
+    let state = draft.state().clone();
+    for definer in state.services().iter() {
+        let own_hosts = hosts_of(definer);
+        if own_hosts.is_empty() {
+            continue;
+        }
+
+        let lookup = Lookup::new(&state, Scope::of(definer));
+        let mut bindings = definer.guards.bindings.clone();
+        for (host, service) in bound(&state, definer) {
+            if own_hosts.contains(&host) && lookup.is_guess(&host, &service) {
+                let since = bindings.get(&host).map_or(state.time(), |stored| stored.since);
+                bindings.insert(host, Binding { service, since, is_guess: true });
+            }
+        }
+        store(draft, definer, bindings)?;
+    }
+    Ok(())
+}
+
 /// Gives a service these bindings, unless it has them.
 pub(super) fn store(
     draft: &mut Draft,

@@ -190,6 +190,24 @@ fn needs_confirmation(world: &World, name: &str) -> bool {
 }
 
 #[test]
+fn the_rise_of_the_level_marks_the_guesses_of_early_releases() {
+    let (mut world, network) = with_portal();
+    let stated = protected("blog_web", "auth")
+        .with_label(&format!("{LOGIN_LABEL_PREFIX}auth"), "sso_portal");
+    store(&mut world, on_network(stated, network, "blog"));
+    store_with_guess(&mut world, on_network(protected("shop_web", "auth"), network, "web"));
+    let stored = world.service("shop_web");
+    world.edit(&stored, |service| {
+        service.guards.bindings.values_mut().for_each(|binding| binding.is_guess = false);
+    });
+
+    world.write(bindings::mark_guesses).unwrap();
+    assert!(needs_confirmation(&world, "shop_web") && !needs_confirmation(&world, "blog_web"));
+    let providers = Resolver::new(&world.state).providers(&world.service("shop_web"));
+    assert_eq!(providers, ["sso_portal".to_owned()].into());
+}
+
+#[test]
 fn a_guess_needs_one_confirmation_which_outlasts_a_removal() {
     let (mut world, network) = with_portal();
     let web = on_network(protected("shop_web", "auth"), network, "web");

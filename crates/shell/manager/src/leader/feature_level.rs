@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cluster_state::{Draft, State};
 use control::{ControlError, crud};
+use ingress_rules::auth_service::bindings;
 use leadership::level::{GRACE, LevelRaiser, missing_defaults};
 use raft_store::ReplicatedStore;
 use raft_store::quorum::Quorum;
@@ -59,6 +60,7 @@ impl Controller for FeatureLevel {
                 for action in missing_defaults(draft.state()) {
                     crud::run(draft, action)?;
                 }
+                bindings::mark_guesses(draft)?;
             }
             Ok(true)
         };
