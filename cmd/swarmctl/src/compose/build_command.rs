@@ -87,7 +87,7 @@ pub(super) async fn run(
     let mut builds = Builds::new(true, false, false);
     builds.is_published = args.push;
     if dry_run {
-        return build::preview(Some(client), &mut stack, builds).await;
+        return build::preview(Some(client), &mut stack, builds).await.map(drop);
     }
 
     // The push moves tags that a deploy may be reading.

@@ -211,7 +211,7 @@ impl Deploy {
         let mut not_awaited = BTreeMap::new();
         for (number, wave) in waves.iter().enumerate() {
             for &index in &wave.send {
-                let mut target = self.send(client, &steps[index].name).await?;
+                let mut target = Box::pin(self.send(client, &steps[index].name)).await?;
                 target.is_dependency = is_awaited[index];
                 // A deploy starts no run of a scheduled job, so it waits for none.
                 if !is_scheduled(&steps[index].spec) {
