@@ -62,11 +62,7 @@ pub(crate) fn choose_target<'a>(
         check_data(view, name)?;
     }
 
-    let existing = colocated.claims.iter().find_map(|(name, _)| view.replication_group_of(name));
-    if existing.map_or(0, |group| group.spec.volumes.len()) + joining.len() > VOLUMES_MAX {
-        let cause = format!("more than {VOLUMES_MAX} volumes would fail over together");
-        return Err(Refusal::new(cause, "let fewer volumes share a service"));
-    }
+    let existing = existing_group(view, &colocated, joining.len())?;
 
     if let Some(group) = existing {
         if node_with_data(view, &colocated)?.is_some_and(|node| node != group.spec.primary) {
@@ -96,6 +92,56 @@ pub(crate) fn choose_target<'a>(
         Refusal::new(cause, "remove one of them")
     })?;
     Ok(Join { target: Target::New { index, plan }, volumes: joining })
+}
+
+/// Returns the group that colocated volumes have already. Fails if that many cannot join them.
+fn existing_group<'a>(
+    view: &'a State,
+    colocated: &Group,
+    joining: usize,
+) -> Result<Option<&'a Arc<ReplicationGroup>>, Refusal> {
+    let existing = colocated.claims.iter().find_map(|(name, _)| view.replication_group_of(name));
+    if existing.map_or(0, |group| group.spec.volumes.len()) + joining > VOLUMES_MAX {
+        let cause = format!("more than {VOLUMES_MAX} volumes would fail over together");
+        return Err(Refusal::new(cause, "let fewer volumes share a service"));
+    }
+    Ok(existing)
+}
+
+/// Checks that the volumes for which only `after` asks stay within the limits of replication. Each
+/// service of a deploy may fit while all of them together do not.
+///
+/// # Errors
+/// If too many volumes would fail over together, or the cluster would have too many groups.
+pub fn check_limits(before: &State, after: &State) -> Result<(), Refusal> {
+    let earlier = demand::collect(before);
+    let demands = demand::collect(after);
+    let is_new = |name: &&String| {
+        let is_wanted = |all: &Demands| all.get(*name).is_some_and(|one| one.replication.is_on());
+        is_wanted(&demands) && !is_wanted(&earlier) && after.replication_group_of(name).is_none()
+    };
+
+    let mut counted = BTreeSet::new();
+    let mut groups = after.replication_groups().iter().count();
+    for volume in demands.keys().filter(is_new) {
+        if counted.contains(volume) {
+            continue;
+        }
+
+        let colocated = Group::around_all(after, with_companions(&demands, volume));
+        let joining = joining_members(after, &demands, &colocated);
+        if existing_group(after, &colocated, joining.len())?.is_none() {
+            groups += 1;
+        }
+        if groups > GROUPS_MAX as usize {
+            let cause = format!(
+                "the cluster would have more than {GROUPS_MAX} groups of replicated volumes"
+            );
+            return Err(Refusal::new(cause, "set x-replicated: false on some of the volumes"));
+        }
+        counted.extend(joining.into_keys());
+    }
+    Ok(())
 }
 
 /// Lets the volumes that join be copied while their tasks run, if that shortens the pause.

@@ -37,7 +37,7 @@ mod tests;
 mod timer;
 
 pub use conversion::{Conversion, conversion_of, delays_first_start, single_copy};
-pub use creation::{GroupPlan, creation_obstacle};
+pub use creation::{GroupPlan, check_limits, creation_obstacle};
 pub use growth::{nodes_without_room, plan_growing_group};
 pub use keeper::ReplicationKeeper;
 pub use nodes::{orders, report};

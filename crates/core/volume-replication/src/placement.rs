@@ -10,7 +10,7 @@ use volume_claims::{FIRST_COPY, Group, ImageData};
 use crate::projects::Project;
 use crate::{Refusal, growth};
 
-/// Maximum number of nodes that a refusal names.
+/// Maximum number of reasons that a refusal states, and of nodes that it names for each.
 const NAMED_MAX: usize = 3;
 
 /// What a copy needs of its node.
@@ -137,12 +137,32 @@ pub(crate) fn choose_node(
             if has_database { need.other_architecture(view, node.id) } else { None };
         match rejects_copy(view, colocated, node, need).or(of_architecture) {
             None => return Ok(node.id),
-            Some(reason) => reasons.push(format!("node {}: {reason}", view.node_name(node.id))),
+            Some(reason) => reasons.push((view.node_name(node.id), reason)),
         }
     }
 
-    reasons.truncate(NAMED_MAX);
-    Err(if reasons.is_empty() { "there is no other node".to_owned() } else { reasons.join("; ") })
+    Err(if reasons.is_empty() { "there is no other node".to_owned() } else { summarize(reasons) })
+}
+
+/// States each reason once, with the nodes that have it. `reasons` has one for each node's name.
+fn summarize(reasons: Vec<(String, String)>) -> String {
+    let mut grouped = Vec::<(String, Vec<String>)>::new();
+    for (node, reason) in reasons {
+        match grouped.iter_mut().find(|(known, _)| *known == reason) {
+            Some((_, nodes)) => nodes.push(node),
+            None => grouped.push((reason, vec![node])),
+        }
+    }
+
+    let sentences = grouped.iter().take(NAMED_MAX).map(|(reason, nodes)| match nodes.len() {
+        1 => format!("node {}: {reason}", nodes[0]),
+        ..=NAMED_MAX => format!("nodes {}: {reason}", nodes.join(", ")),
+        count => {
+            let more = count - NAMED_MAX;
+            format!("nodes {} and {more} more: {reason}", nodes[..NAMED_MAX].join(", "))
+        }
+    });
+    sentences.collect::<Vec<_>>().join("; ")
 }
 
 /// Returns the primary and the standby of a new group. The primary is the node that has the

@@ -156,6 +156,9 @@ impl Checker {
         for spec in std::mem::take(&mut self.postponed) {
             self.try_change(Change::Service(spec));
         }
+        if let Err(refusal) = volume_replication::check_limits(&self.initial, self.draft.state()) {
+            self.answer.refusals.push(refusal.to_string());
+        }
         if !self.answer.refusals.is_empty() {
             return self.answer;
         }

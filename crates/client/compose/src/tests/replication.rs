@@ -259,3 +259,19 @@ fn a_writable_host_path_is_refused_by_name_unless_it_is_excluded() {
         assert_eq!(check(keys), Ok(()), "{keys}");
     }
 }
+
+#[test]
+fn a_mount_names_no_more_companions_than_show_that_the_limit_is_exceeded() {
+    let names: Vec<_> = (0..100).map(|number| format!("v{number}")).collect();
+    let listed =
+        |form: fn(&String) -> String| names.iter().map(form).collect::<Vec<_>>().join(", ");
+    let file = format!(
+        "x-replicated: true\nservices: {{db: {{IMAGE, volumes: [{}]}}}}\nvolumes: {{{}}}",
+        listed(|name| format!("'{name}:/{name}'")),
+        listed(|name| format!("{name}: {{}}")),
+    );
+
+    for mount in mounts(&stack(&file)) {
+        assert_eq!(mount.matches("shop_v").count(), types::replication::VOLUMES_MAX, "{mount}");
+    }
+}

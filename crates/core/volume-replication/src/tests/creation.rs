@@ -85,6 +85,16 @@ fn a_creation_is_given_up_if_a_node_is_lost_or_a_copy_is_spoiled() {
 }
 
 #[test]
+fn a_reason_that_several_nodes_share_is_stated_once() {
+    let (mut world, _) = converting();
+    for node in [2, 3] {
+        world.edit_node(node, |node| node.spec.availability = Availability::Drain);
+    }
+
+    assert_has(&obstacle(&world), "(nodes n2, n3: its availability is drain)");
+}
+
+#[test]
 fn a_volume_waits_for_two_nodes_that_can_hold_it_and_says_why() {
     let (mut world, _) = converting();
     assert_eq!(obstacle(&world), "");

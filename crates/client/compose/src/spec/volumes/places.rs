@@ -27,7 +27,7 @@ use types::replication::{REPLICATED_WITH_LABEL, Replication};
 use super::backup::{self, Gap};
 use super::coverage::{self, PlacedUse, Verdict};
 use super::mounts::{Pairs, SLOT_TEMPLATE};
-use super::replication;
+use super::replication::{self, Companions};
 use super::settings::Settings;
 use crate::error::{ComposeError, Result};
 
@@ -112,7 +112,7 @@ pub(super) fn decide(defaults: &Defaults, uses: &[Use<'_>]) -> Result<Vec<Decisi
     }
 
     // Replication depends on the placement without it, and its label then decides the placement.
-    let model = Model { defaults, uses, settings };
+    let model = Model::new(defaults, uses, settings);
     let verdicts: Vec<_> = uses.iter().map(|usage| model.replication(usage)).collect();
     let labelled: Vec<_> = uses
         .iter()
@@ -122,13 +122,26 @@ pub(super) fn decide(defaults: &Defaults, uses: &[Use<'_>]) -> Result<Vec<Decisi
     let uses: Vec<_> =
         uses.iter().zip(&labelled).map(|(usage, declared)| Use { declared, ..*usage }).collect();
 
-    let model = Model { uses: &uses, ..model };
+    let mut model = Model::new(defaults, &uses, model.settings);
+    model.companions = model.find_companions();
     uses.iter().zip(verdicts).map(|(usage, verdict)| model.decide(usage, verdict)).collect()
+}
+
+/// Returns the mounts of each place, by volume name.
+pub(super) fn by_volume<'a>(uses: &[Use<'a>]) -> BTreeMap<&'a str, Vec<Use<'a>>> {
+    let mut places = BTreeMap::<_, Vec<_>>::new();
+    for usage in uses {
+        places.entry(usage.declared.mount.source.as_str()).or_default().push(*usage);
+    }
+    places
 }
 
 struct Model<'a> {
     defaults: &'a Defaults,
     uses: &'a [Use<'a>],
+    /// The mounts of each place, by volume name.
+    places: BTreeMap<&'a str, Vec<Use<'a>>>,
+    companions: Companions<'a>,
     /// The keys on the mounts of each place, by volume name.
     settings: BTreeMap<&'a str, Settings>,
 }
@@ -173,7 +186,41 @@ impl Use<'_> {
     }
 }
 
-impl Model<'_> {
+impl<'a> Model<'a> {
+    fn new(
+        defaults: &'a Defaults,
+        uses: &'a [Use<'a>],
+        settings: BTreeMap<&'a str, Settings>,
+    ) -> Self {
+        Self {
+            defaults,
+            uses,
+            places: by_volume(uses),
+            companions: Companions::default(),
+            settings,
+        }
+    }
+
+    /// Returns all mounts of the place of one.
+    fn place(&self, usage: &Use<'_>) -> &[Use<'a>] {
+        &self.places[usage.mount().source.as_str()]
+    }
+
+    /// Returns the mounts that show some of the files of one. Only host paths can be nested.
+    fn overlapping<'s>(&'s self, usage: &'s Use<'s>) -> impl Iterator<Item = &'s Use<'s>> {
+        let candidates: &'s [Use<'s>] =
+            if usage.mount().host_path().is_some() { self.uses } else { self.place(usage) };
+        candidates.iter().filter(move |other| other.overlaps(usage))
+    }
+
+    fn find_companions(&self) -> Companions<'a> {
+        let is_pinned = |usage: &&Use<'_>| {
+            usage.mount().is_replicated()
+                || matches!(self.placement(usage), ONE_COPY | Placement::Pin(true))
+        };
+        Companions::of(&self.uses.iter().filter(is_pinned).copied().collect::<Vec<_>>())
+    }
+
     fn settings(&self, usage: &Use<'_>) -> Option<&Settings> {
         self.settings.get(usage.mount().source.as_str())
     }
@@ -243,7 +290,7 @@ impl Model<'_> {
     }
 
     fn writers<'s>(&'s self, usage: &'s Use<'s>) -> impl Iterator<Item = &'s Use<'s>> {
-        self.uses.iter().filter(move |other| other.writes() && other.overlaps(usage))
+        self.overlapping(usage).filter(|other| other.writes())
     }
 
     /// Whether a writer keeps its data in one copy, which readers can follow.
@@ -322,9 +369,8 @@ impl Model<'_> {
     /// Decides whether the place of a mount is replicated.
     fn replication(&self, usage: &Use<'_>) -> Verdict {
         let place: Vec<_> = self
-            .uses
+            .place(usage)
             .iter()
-            .filter(|other| other.mount().source == usage.mount().source)
             .map(|other| {
                 let placement = self.placement(other);
                 let is_spread = match placement {
@@ -420,12 +466,7 @@ impl Model<'_> {
             return None;
         }
 
-        let is_pinned = |other: &&Use<'_>| {
-            let placement = self.placement(other);
-            matches!(placement, Placement::Labelled(Copies::One) | Placement::Pin(true))
-        };
-        let pinned: Vec<_> = self.uses.iter().filter(is_pinned).collect();
-        let names = Vec::from_iter(replication::companions(usage, &pinned));
+        let names = self.companions.beside(&usage.mount().source);
         (!names.is_empty()).then(|| names.join(","))
     }
 
@@ -446,9 +487,7 @@ impl Model<'_> {
         }
 
         // The backups belong to the place, whichever of its mounts asks for them.
-        let mut mounts =
-            self.uses.iter().filter(|other| other.mount().source == usage.mount().source);
-        if mounts.any(|other| {
+        if self.place(usage).iter().any(|other| {
             self.takes_project_backup(other) && is_claimed(other.mount(), self.placement(other))
         }) {
             return Gap::None;
@@ -497,10 +536,8 @@ impl Model<'_> {
     }
 
     fn global_service_warning(&self, usage: &Use<'_>) -> Option<&'static str> {
-        let shares_single_copy = self
-            .uses
-            .iter()
-            .any(|other| other.overlaps(usage) && self.placement(other) == ONE_COPY);
+        let shares_single_copy =
+            self.overlapping(usage).any(|other| self.placement(other) == ONE_COPY);
 
         if shares_single_copy {
             Some(

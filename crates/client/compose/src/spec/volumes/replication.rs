@@ -1,11 +1,11 @@
 //! `x-replicated`: its label, what contradicts it, and which volumes fail over together.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use types::claim::{Copies, EXTERNAL_LABEL, PIN_LABEL};
-use types::replication::{REPLICATED_LABEL, Replication};
+use types::replication::{REPLICATED_LABEL, Replication, VOLUMES_MAX};
 
-use super::places::Use;
+use super::places::{Use, by_volume};
 use crate::error::{ComposeError, Result};
 use crate::field::Field;
 
@@ -22,6 +22,7 @@ pub(super) fn pair(replication: Replication) -> (&'static str, String) {
 
 /// Refuses the first mount whose volume cannot be replicated as its own key asks.
 pub(super) fn check(uses: &[Use<'_>]) -> Result<()> {
+    let places = by_volume(uses);
     for usage in uses {
         let mount = usage.mount();
         let Some(wanted) = usage.declared.settings.replicated.or(mount.replication()) else {
@@ -30,7 +31,7 @@ pub(super) fn check(uses: &[Use<'_>]) -> Result<()> {
         let volume = mount.host_path().unwrap_or(&mount.source);
         let refusal = |why: String| ComposeError::invalid(&usage.declared.path, why);
 
-        let mut same_volume = uses.iter().filter(|other| other.mount().source == mount.source);
+        let mut same_volume = places[mount.source.as_str()].iter();
         let found = if mount.replication().is_some_and(|declared| declared != wanted) {
             Some(("its mount has a different value", "set the key once"))
         } else if same_volume
@@ -86,30 +87,47 @@ pub(super) fn contradiction(usage: &Use<'_>) -> Option<(&'static str, &'static s
     })
 }
 
-/// The other replicated volumes that must be on the same node as a mount's volume. `pinned` are the
-/// mounts whose tasks wait for a single copy, which connect their services.
-pub(super) fn companions<'a>(usage: &Use<'a>, pinned: &[&Use<'a>]) -> BTreeSet<&'a str> {
-    let name = |usage: &Use<'a>| -> &'a str { &usage.declared.mount.source };
-    let mut volumes = BTreeSet::from([name(usage)]);
-    let mut units = BTreeSet::from([usage.unit]);
-    let mut unvisited = pinned.to_vec();
-    let mut companions = BTreeSet::new();
+/// The replicated volumes that must be on the same node.
+#[derive(Default)]
+pub(super) struct Companions<'a> {
+    sets: Vec<BTreeSet<&'a str>>,
+    /// The position in `sets` for each volume.
+    positions: BTreeMap<&'a str, usize>,
+}
 
-    // Visit every mount that shares a volume or a service with one that was visited.
-    while let Some(index) = unvisited
-        .iter()
-        .position(|other| volumes.contains(name(other)) || units.contains(other.unit))
-    {
-        let other = unvisited.swap_remove(index);
-        volumes.insert(name(other));
-        units.insert(other.unit);
-
-        // A name with a template stands for several volumes, which the leader finds by itself.
-        if other.mount().is_replicated() && !name(other).contains("{{") {
-            companions.insert(name(other));
+impl<'a> Companions<'a> {
+    /// `pinned` are the mounts whose tasks wait for a single copy, which connect their services.
+    pub(super) fn of(pinned: &[Use<'a>]) -> Self {
+        let mut of_volume = by_volume(pinned);
+        let mut of_unit = BTreeMap::<_, Vec<_>>::new();
+        for usage in pinned {
+            of_unit.entry(usage.unit).or_default().push(*usage);
         }
+
+        // Visit every mount that shares a volume or a service with one that was visited.
+        let mut companions = Self::default();
+        while let Some((_, mut unvisited)) = of_unit.pop_first() {
+            let mut set = BTreeSet::new();
+            while let Some(Use { declared, unit, .. }) = unvisited.pop() {
+                let name = declared.mount.source.as_str();
+                unvisited.extend(of_volume.remove(name).into_iter().flatten());
+                unvisited.extend(of_unit.remove(unit).into_iter().flatten());
+
+                // A name with a template stands for several volumes, which the leader finds itself.
+                if declared.mount.is_replicated() && !name.contains("{{") {
+                    set.insert(name);
+                }
+                companions.positions.insert(name, companions.sets.len());
+            }
+            companions.sets.push(set);
+        }
+        companions
     }
 
-    companions.remove(name(usage));
-    companions
+    /// Returns the other volumes in the set of one. Of a set that is too large for the leader, it
+    /// returns only enough to show that.
+    pub(super) fn beside(&self, volume: &str) -> Vec<&'a str> {
+        let set = self.positions.get(volume).into_iter().flat_map(|&index| &self.sets[index]);
+        set.copied().filter(|other| *other != volume).take(VOLUMES_MAX).collect()
+    }
 }
