@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use wire::api::ServiceSpec;
 
-use self::keys::Keys;
+pub(crate) use self::keys::Keys;
 use crate::spec::{PLACEHOLDER_ID, container_mut, edit_file_references, network_name, normalized};
 use crate::{Action, Plan};
 
@@ -62,9 +62,12 @@ fn comparable(plan: &Plan, mut spec: ServiceSpec) -> ServiceSpec {
 /// Lists the differences between two specs in the keys of a compose file, such as
 /// `~ deploy.replicas: 1 -> 3`. The values of variables and passwords are hidden.
 pub fn spec_changes(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
-    let [old, new] =
-        [old, new].map(|spec| keys::of(&docker_json::show::service::spec(spec).done()));
-    changes(&old, &new)
+    changes(&keys_of(old), &keys_of(new))
+}
+
+/// Restates a spec in the keys of a compose file.
+pub(crate) fn keys_of(spec: &ServiceSpec) -> Keys {
+    keys::of(&docker_json::show::service::spec(spec).done())
 }
 
 fn changes(old: &Keys, new: &Keys) -> Vec<String> {

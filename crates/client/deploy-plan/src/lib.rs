@@ -8,6 +8,7 @@
 //! then prints or executes the plan. Start reading at `planner.rs`, which has the sequence of steps.
 
 mod actions;
+mod added_keys;
 mod backups;
 mod conflicts;
 mod diff;

@@ -14,9 +14,9 @@ use crate::image_volumes::Unnamed;
 use crate::images::Image;
 use crate::{
     Error, Facts, Harms, Method, Notes, OnHarm, Plan, Request, Result, Sources, Step, actions,
-    backups, conflicts, file_owners, host_paths, image_volumes, images, leader, logins, method,
-    one_off, places, platforms, port_defaults, renames, replication, sequence, sources, specs,
-    take_over,
+    added_keys, backups, conflicts, file_owners, host_paths, image_volumes, images, leader, logins,
+    method, one_off, places, platforms, port_defaults, renames, replication, sequence, sources,
+    specs, take_over,
 };
 
 /// Plans a deploy. `notes` gets the messages for the user, also if there is no plan.
@@ -183,6 +183,7 @@ fn conclude(mut draft: Draft<'_>, facts: Facts<'_>, notes: &mut Notes) -> Result
     let edits = left_out.map(|seed| format!("your edits of {} are left out", seed.shown));
     plan.harms.of_leader.clone_from(&draft.harms);
     plan.harms.of_client = edits.chain(request.emptied.iter().cloned()).collect();
+    plan.harms.of_client.extend(added_keys::harms(&draft, &plan.steps));
 
     // A take-over brings the data of the new volumes.
     if request.take_over.is_none() {

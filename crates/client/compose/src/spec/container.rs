@@ -166,8 +166,7 @@ pub(super) fn logging(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()
 /// alone.
 pub(super) fn swap(builder: &mut Builder<'_>) -> Result<()> {
     let value = builder.field.get("memswap_limit")?;
-    let Some(value) = value.filter(|value| builder.context.is_compose() && !value.is_empty())
-    else {
+    let Some(value) = value.filter(|value| !value.is_empty()) else {
         return Ok(());
     };
     builder.args.resources.memory_swap = match value.text()?.as_str() {

@@ -69,10 +69,7 @@ impl<'a> Context<'a> {
             host,
             jobs: BTreeSet::new(),
             link_aliases: BTreeMap::new(),
-            network_modes: match project.dialect {
-                Dialect::Compose => Modes::of(project)?,
-                Dialect::Stack => Modes::default(),
-            },
+            network_modes: Modes::of(project)?,
             sources: binds::Sources::default(),
             owner_policy: owners::Policy::of(host, &project.dir)?,
             deployed_paths: Meanings::new(),

@@ -186,7 +186,10 @@ pub(super) fn restart(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
                 b.args.restart.restart_max_attempts = b.value("restart-max-attempts", &attempts)?;
             }
         }
-        (("no" | "false", _), true) => condition(b, "none"),
+        (("no" | "false", _), is_compose) => {
+            b.added_keys.extend((!is_compose).then_some("restart"));
+            condition(b, "none");
+        }
         (_, true) => return value.fail("expected no, always, on-failure or unless-stopped"),
         (_, false) => b.context.ignore(value.path.clone()),
     }
@@ -249,6 +252,23 @@ pub(super) fn amount(b: &mut Builder<'_>, which: (&str, &str), value: &Field<'_>
         _ => return value.fail("unknown key"),
     }
     Ok(())
+}
+
+/// Converts a key such as `mem_limit`. In a stack, its counterpart under `deploy` takes precedence,
+/// because only that one has an effect under `docker stack`.
+pub(super) fn short_amount(
+    b: &mut Builder<'_>,
+    which: (&str, &str),
+    value: &Field<'_>,
+) -> Result<()> {
+    let section = if which.0 == "limit" { "limits" } else { "reservations" };
+    let has_counterpart = !b.field.value["deploy"]["resources"][section][which.1].is_null();
+    if has_counterpart && !b.context.is_compose() {
+        b.added_keys.retain(|key| *key != value.key());
+        b.context.ignore(value.path.clone());
+        return Ok(());
+    }
+    amount(b, which, value)
 }
 
 /// Converts a limit on the number of processes, where -1 means no limit.

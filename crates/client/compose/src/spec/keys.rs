@@ -14,12 +14,14 @@ type Convert = fn(&mut Builder<'_>, &Field<'_>) -> Result<()>;
 #[derive(Clone, Copy)]
 enum Rule {
     Convert(Convert),
+    /// Converted, although `docker stack` leaves it out.
+    Added(Convert),
     /// Read by the loader, or together with another key.
     Elsewhere,
     /// Has no effect on a running container under Docker either.
     NoEffect,
-    /// Left out with a warning, which names what to write instead, if anything.
-    LeftOut(&'static str),
+    /// Left out with a warning.
+    LeftOut,
     /// Refused, with the note as the hint.
     Refused,
 }
@@ -40,14 +42,19 @@ const fn both(name: &'static str, convert: Convert, note: &'static str) -> Key {
     key(name, Rule::Convert(convert), Rule::Convert(convert), note)
 }
 
-/// A key that `docker stack` leaves out.
+/// A key that both dialects convert, and that `docker stack` leaves out.
+const fn added(name: &'static str, convert: Convert, note: &'static str) -> Key {
+    key(name, Rule::Convert(convert), Rule::Added(convert), note)
+}
+
+/// A key that only the Compose dialect converts.
 const fn compose(name: &'static str, convert: Convert, note: &'static str) -> Key {
-    key(name, Rule::Convert(convert), LEFT_OUT, note)
+    key(name, Rule::Convert(convert), Rule::LeftOut, note)
 }
 
 /// A key that `docker stack` leaves out and that a service spec cannot express.
 const fn missing(name: &'static str, hint: &'static str) -> Key {
-    key(name, Rule::Refused, LEFT_OUT, hint)
+    key(name, Rule::Refused, Rule::LeftOut, hint)
 }
 
 const fn refused(name: &'static str, hint: &'static str) -> Key {
@@ -58,8 +65,6 @@ const fn refused(name: &'static str, hint: &'static str) -> Key {
 const fn loaded(name: &'static str, note: &'static str) -> Key {
     key(name, Rule::Elsewhere, Rule::Elsewhere, note)
 }
-
-const LEFT_OUT: Rule = Rule::LeftOut("");
 
 pub(super) const BUILD_HINT: &str =
     "name the image with `image` and push it, or deploy with the compose command";
@@ -72,38 +77,37 @@ const HOOK_HINT: &str = "run the command in the entrypoint, or in a service that
 #[rustfmt::skip]
 const KEYS: &[Key] = &[
     missing("annotations", "use `labels`"),
-    key("attach", Rule::Elsewhere, LEFT_OUT, "`false` hides the output in `compose up`"),
+    key("attach", Rule::Elsewhere, Rule::LeftOut, "`false` hides the output in `compose up`"),
     missing("blkio_config", REMOVE_HINT),
-    key("build", Rule::Elsewhere, LEFT_OUT, "built locally and pushed to the cluster"),
+    key("build", Rule::Elsewhere, Rule::LeftOut, "built locally and pushed to the cluster"),
     both("cap_add", |b, v| b.texts(List::CapAdd, v), ""),
     both("cap_drop", |b, v| b.texts(List::CapDrop, v), ""),
-    compose("cgroup", run::setting, "`host` needs `--allow host-namespaces`"),
+    added("cgroup", run::setting, "`host` needs `--allow host-namespaces`"),
     missing("cgroup_parent", REMOVE_HINT),
-    compose("cgroupns_mode", run::setting, "`host` needs `--allow host-namespaces`"),
+    added("cgroupns_mode", run::setting, "`host` needs `--allow host-namespaces`"),
     both("command", |b, v| v.words().map(|words| b.container.args = words), ""),
     both("configs", files::references, ""),
-    key("container_name", Rule::Elsewhere, LEFT_OUT, "becomes a network alias"),
+    key("container_name", Rule::Elsewhere, Rule::LeftOut, "becomes a network alias"),
     missing("cpu_count", CPU_HINT),
     missing("cpu_percent", CPU_HINT),
     missing("cpu_period", CPU_HINT),
     missing("cpu_quota", CPU_HINT),
     missing("cpu_rt_period", CPU_HINT),
     missing("cpu_rt_runtime", CPU_HINT),
-    compose("cpu_shares", run::setting, ""),
-    key("cpus", Rule::Convert(|b, v| deploy::amount(b, ("limit", "cpus"), v)),
-        Rule::LeftOut("deploy.resources.limits.cpus"), ""),
-    compose("cpuset", run::setting, ""),
+    added("cpu_shares", run::setting, ""),
+    added("cpus", |b, v| deploy::short_amount(b, ("limit", "cpus"), v), ""),
+    added("cpuset", run::setting, ""),
     both("credential_spec", credential_spec::credentials, "Windows nodes only"),
     both("depends_on", health::depends_on,
         "a service that others wait for to complete becomes a job"),
     both("deploy", deploy::deploy, "`resources.reservations.devices` works like `gpus`"),
-    key("develop", Rule::NoEffect, LEFT_OUT, ""),
-    compose("device_cgroup_rules", |b, v| b.texts(List::DeviceRule, v), "needs `--allow devices`"),
-    compose("devices", run::devices, "needs `--allow devices`"),
+    key("develop", Rule::NoEffect, Rule::LeftOut, ""),
+    added("device_cgroup_rules", |b, v| b.texts(List::DeviceRule, v), "needs `--allow devices`"),
+    added("devices", run::devices, "needs `--allow devices`"),
     both("dns", |b, v| b.texts(List::Dns, v), ""),
     both("dns_opt", |b, v| b.texts(List::DnsOption, v), ""),
     both("dns_search", |b, v| b.texts(List::DnsSearch, v), ""),
-    compose("domainname", run::setting, ""),
+    added("domainname", run::setting, ""),
     both("entrypoint", container::entrypoint, "an empty value clears it in `compose up` only"),
     both("env_file", container::env_files, ""),
     both("environment", container::environment, ""),
@@ -117,47 +121,46 @@ const KEYS: &[Key] = &[
     both("hostname", container::setting, "also a network alias in `compose up`"),
     loaded("image", ""),
     both("init", container::setting, ""),
-    compose("ipc", run::setting, "`host` needs `--allow host-namespaces`; not `service:`"),
+    added("ipc", run::setting, "`host` needs `--allow host-namespaces`; not `service:`"),
     both("isolation", container::setting, ""),
-    key("label_file", Rule::Elsewhere, LEFT_OUT, ""),
+    key("label_file", Rule::Elsewhere, Rule::LeftOut, ""),
     both("labels", |b, v| b.pairs(List::ContainerLabel, v), "labels of the containers"),
     compose("links", health::links, "becomes a dependency and a network alias"),
     both("logging", container::logging, ""),
     missing("mac_address", REMOVE_HINT),
-    key("mem_limit", Rule::Convert(|b, v| deploy::amount(b, ("limit", "memory"), v)),
-        Rule::LeftOut("deploy.resources.limits.memory"), ""),
-    key("mem_reservation", Rule::Convert(|b, v| deploy::amount(b, ("reserve", "memory"), v)),
-        Rule::LeftOut("deploy.resources.reservations.memory"), "also counted by the scheduler"),
-    compose("mem_swappiness", container::setting, ""),
-    key("memswap_limit", Rule::Elsewhere, LEFT_OUT, ""),
+    added("mem_limit", |b, v| deploy::short_amount(b, ("limit", "memory"), v), ""),
+    added("mem_reservation", |b, v| deploy::short_amount(b, ("reserve", "memory"), v),
+        "also counted by the scheduler"),
+    added("mem_swappiness", container::setting, ""),
+    // It is converted last, because it depends on the memory limit.
+    added("memswap_limit", |_, _| Ok(()), ""),
     refused("models", "run the model server as a service"),
-    key("network_mode", Rule::Convert(super::network_mode::convert),
-        Rule::LeftOut("an external network named host, bridge or none"),
+    added("network_mode", super::network_mode::convert,
         "`host`, `bridge`, `none` or [`service:NAME`](../guides/shared-networks.md)"),
     both("networks", networks::attach_all,
         "a single replica can have a [static address](../guides/networking.md#choose-an-address)"),
     missing("oom_kill_disable", "lower `oom_score_adj`"),
     both("oom_score_adj", container::setting, ""),
-    compose("pid", run::setting, "`host` needs `--allow host-namespaces`; not `service:`"),
+    added("pid", run::setting, "`host` needs `--allow host-namespaces`; not `service:`"),
     both("pids_limit", deploy::pids, ""),
-    compose("platform", deploy::platform, "chooses nodes of that platform; nothing is emulated"),
+    added("platform", deploy::platform, "chooses nodes of that platform; nothing is emulated"),
     both("ports", ports::publish, "see [Ports](#ports)"),
     refused("post_start", HOOK_HINT),
     refused("pre_start", HOOK_HINT),
     refused("pre_stop", HOOK_HINT),
-    compose("privileged", run::privileged, "needs `--allow privileged`"),
+    added("privileged", run::privileged, "needs `--allow privileged`"),
     loaded("profiles", ""),
     refused("provider", "run it as a service with an `image`"),
     compose("pull_policy", container::pull_policy,
         "says when the tag is resolved again; with `never`, nodes do not pull"),
     missing("pull_refresh_after", "use `pull_policy: always`"),
     both("read_only", container::setting, ""),
-    both("restart", deploy::restart, "`stack deploy` leaves `no` out"),
+    both("restart", deploy::restart, ""),
     both("runtime", run::setting, "chooses nodes that have it"),
     both("scale", |b, v| b.value("replicas", v).map(|n| b.args.replicas = n), ""),
     both("secrets", files::references, ""),
-    compose("security_opt", run::security, "most options need `--allow unconfined`"),
-    compose("shm_size", run::setting, ""),
+    added("security_opt", run::security, "most options need `--allow unconfined`"),
+    added("shm_size", run::setting, ""),
     both("stdin_open", container::setting, ""),
     both("stop_grace_period", |b, v| {
         let period = b.parsed("stop-grace-period", v, scalar::duration);
@@ -171,8 +174,8 @@ const KEYS: &[Key] = &[
     both("ulimits", container::ulimits, ""),
     refused("use_api_socket", "bind `/var/run/docker.sock` with `volumes`"),
     both("user", container::setting, ""),
-    compose("userns_mode", run::setting, "`host` needs `--allow host-namespaces`"),
-    compose("uts", run::setting, "`host` needs `--allow host-namespaces`"),
+    added("userns_mode", run::setting, "`host` needs `--allow host-namespaces`"),
+    added("uts", run::setting, "`host` needs `--allow host-namespaces`"),
     both("volumes", mounts::volumes, ""),
     loaded("volumes_from", "the volumes that the other service has in the file"),
     both("working_dir", container::setting, ""),
@@ -210,8 +213,11 @@ pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) ->
     match rule {
         Rule::Convert(convert) => convert(builder, value)?,
         Rule::Elsewhere | Rule::NoEffect => {}
-        Rule::LeftOut("") => context.ignore(value.path.clone()),
-        Rule::LeftOut(instead) => context.ignore(format!("{} (use {instead})", value.path)),
+        Rule::Added(convert) => {
+            builder.added_keys.push(key.name);
+            convert(builder, value)?;
+        }
+        Rule::LeftOut => context.ignore(value.path.clone()),
         // Accept an unsupported feature that is turned off, such as `oom_kill_disable: false`.
         Rule::Refused if value.boolean() == Ok(false) => {}
         Rule::Refused => context.refuse(value, key.note),
@@ -222,9 +228,9 @@ pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) ->
 /// The keys of a service as a Markdown table.
 pub fn key_table() -> String {
     let word = |rule| match rule {
-        Rule::Convert(_) | Rule::Elsewhere => "supported",
+        Rule::Convert(_) | Rule::Added(_) | Rule::Elsewhere => "supported",
         Rule::NoEffect => "no effect",
-        Rule::LeftOut(_) => "left out",
+        Rule::LeftOut => "left out",
         Rule::Refused => "refused",
     };
 

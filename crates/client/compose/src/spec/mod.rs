@@ -135,6 +135,8 @@ pub struct Service {
     pub keeps_failure: bool,
     /// Whether the file has an `update_config` or a `rollback_config`.
     pub has_update_policy: bool,
+    /// In the stack dialect, the keys of the service that `docker stack` would leave out.
+    pub added_keys: Vec<&'static str>,
     /// The flags of `service create` that give the same spec, for display.
     pub(crate) flags: Vec<String>,
     pub(crate) command: Vec<String>,

@@ -95,7 +95,7 @@ fn owner(project: &Project, member: &str) -> std::result::Result<Option<String>,
     Ok((last != member).then(|| last.to_owned()))
 }
 
-/// Converts `network_mode` in the Compose dialect.
+/// Converts `network_mode`.
 pub(super) fn convert(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
     let context = builder.context;
     let networks = builder.field.get("networks")?;
@@ -159,10 +159,11 @@ fn join(builder: &mut Builder<'_>, value: &Field<'_>, owner: &str) -> Result<()>
     set_network_mode(builder, format!("{SERVICE_PREFIX}{full_name}"));
 
     let dependency = &builder.field.value["depends_on"][owner];
+    // The stack dialect keeps a list of dependencies as it is, and leaves links out.
+    let listed = builder.field.get("depends_on")?.map_or(Ok(Vec::new()), |list| list.named())?;
+    let is_listed = listed.iter().any(|(name, _)| name == owner);
     let is_linked = networks::links(&builder.field)?.iter().any(|l| l.0 == owner);
-    let is_tunnel = is_tunnel_with_check(&declared);
-    if dependency.is_null() && !is_linked {
-        let until = if is_tunnel { "healthy" } else { "started" };
+    if !is_listed && !(is_linked && context.is_compose()) {
         builder.add(List::DependsOn, [format!("{full_name}:{until}")]);
     } else if is_tunnel && dependency["condition"] != "service_healthy" {
         // The file may have a reason, such as a check of the owner that calls this service.
@@ -190,18 +191,9 @@ fn set_network_mode(builder: &mut Builder<'_>, mode: String) {
     builder.args.run.network_mode = Some(mode);
 }
 
-/// Marks an owner as shareable. In the stack dialect, which leaves the key out, warns a member.
-pub(super) fn finish(builder: &mut Builder<'_>) -> Result<()> {
-    let context = builder.context;
-    if context.is_compose() {
-        if context.network_modes.owners.contains_key(builder.name) {
-            set_network_mode(builder, SHAREABLE.to_owned());
-        }
-    } else if let Ok(Some(owner)) = owner(context.project, builder.name)
-        && let Some(value) = builder.field.get("network_mode")?
-    {
-        let what = format!("its traffic does not pass through {owner}; deploy with `compose up`");
-        context.warn(&value, what);
+/// Marks an owner as shareable.
+pub(super) fn mark_owner(builder: &mut Builder<'_>) {
+    if builder.context.network_modes.owners.contains_key(builder.name) {
+        set_network_mode(builder, SHAREABLE.to_owned());
     }
-    Ok(())
 }

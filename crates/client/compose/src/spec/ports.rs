@@ -15,7 +15,7 @@ use crate::field::{Field, keyed};
 const ADDRESS_HINT: &str = "use another address, or remove it to open the port to everybody";
 
 pub(super) fn publish(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
-    if builder.context.is_compose() && builder.field.value["network_mode"] == "host" {
+    if builder.field.value["network_mode"] == "host" {
         builder.context.warn(value, "ports have no effect with network_mode: host");
         return Ok(());
     }

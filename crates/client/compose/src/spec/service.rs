@@ -42,6 +42,8 @@ pub(super) struct Builder<'a> {
     pub platform: Option<Platform>,
     pub pull: Option<Pull>,
     pub flags: Vec<String>,
+    /// See [`Service::added_keys`].
+    pub added_keys: Vec<&'static str>,
 }
 
 /// Converts a service of the model.
@@ -64,6 +66,7 @@ pub(super) fn convert<'a>(
         platform: None,
         pull: None,
         flags: Vec::new(),
+        added_keys: Vec::new(),
     };
 
     for (key, value) in field.map()? {
@@ -72,7 +75,7 @@ pub(super) fn convert<'a>(
 
     // These steps depend on several keys.
     networks::attach_default(&mut builder)?;
-    super::network_mode::finish(&mut builder)?;
+    super::network_mode::mark_owner(&mut builder);
     mounts::inherit(&mut builder)?;
     placement::warn_of_unused_keys(&builder)?;
     deploy::defaults(&mut builder)?;
@@ -211,6 +214,7 @@ impl Builder<'_> {
                 .iter()
                 .any(|path| self.field.value.pointer(path).is_some()),
             keeps_failure: failure_action.is_some_and(|action| action != "rollback"),
+            added_keys: self.added_keys,
             flags: self.flags,
             command: self.container.args,
             places: self.places,

@@ -111,12 +111,18 @@ fn warns_where_several_nodes_make_a_difference() {
 }
 
 #[test]
-fn stack_deploy_says_that_it_leaves_the_tunnel_out() {
+fn a_member_of_a_stack_depends_on_its_owner_once() {
     let options =
         Options { dialect: Dialect::Stack, name: Some("shop".to_owned()), ..Options::default() };
-    let file = "\n  a: {IMAGE, network_mode: 'service:b'}\n  b: {IMAGE}";
-    let warnings = load(file, &options).unwrap().warnings.join("\n");
-    assert!(warnings.contains("does not pass through b"), "{warnings}");
+
+    for more in ["", "depends_on: [b]", "depends_on: {b: {}}", "links: [b]"] {
+        let file = format!("\n  a: {{IMAGE, network_mode: 'service:b', {more}}}\n  b: {{IMAGE}}");
+        let commands = load(&file, &options).unwrap().commands(&[]).join("\n");
+
+        assert!(commands.contains("--network-mode=service:shop_b"), "{commands}");
+        assert!(commands.contains("--network-mode=shareable"), "{commands}");
+        assert_eq!(commands.matches("shop_b:started").count(), 1, "{commands}");
+    }
 }
 
 #[test]

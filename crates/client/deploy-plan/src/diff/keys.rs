@@ -11,7 +11,7 @@ use types::naming::STACK_LABEL;
 use types::route::LABEL_PREFIX;
 
 /// The values of each key. A key with a list has several.
-pub(super) type Keys = BTreeMap<String, Vec<String>>;
+pub(crate) type Keys = BTreeMap<String, Vec<String>>;
 
 /// The fields whose keys are not their parent's key and their own name in snake case. `*` stands
 /// for `TaskTemplate.ContainerSpec`.
