@@ -73,3 +73,6 @@ pub use sequence::joined;
 pub use sources::{SOURCE_LABEL, Sources, target_of, unreadable};
 pub use take_over::{OldContainer, RunningImage, TakeOver};
 pub use volumes::Volumes;
+
+#[cfg(test)]
+mod tests;
