@@ -267,7 +267,7 @@ fn members(
         // A deployer must not get the values of a service that an admin keeps from them.
         let holder = current.get(&wanted.name).filter(|member| member.is_owned || !is_confined);
         if keeps_variables && let Some(spec) = holder.and_then(|member| member.spec.as_ref()) {
-            credentials::keep_current(state, spec, &mut admitted);
+            keep_variables(state, spec, &mut admitted)?;
         }
         let mut member = restored(state, target, wanted, admitted, current.remove(&wanted.name));
         // A job that does not run again stays hidden from the next owner of the stack's name.
@@ -307,6 +307,21 @@ fn members(
         members.push(member);
     }
     Ok(members)
+}
+
+/// Variables can make a program run other code, so a deployer's must not reach an admin's rights.
+fn keep_variables(state: &State, current: &ServiceSpec, restored: &mut ServiceSpec) -> Result<()> {
+    let earlier = restored.clone();
+    credentials::keep_current(state, current, restored);
+
+    if *restored != earlier && privileges::escalation::gains_privilege(state, current, restored) {
+        return Err(ControlError::Precondition(format!(
+            "service {} cannot keep variables that a deployer may have set, because it regains \
+             privileges\nhint: deploy the earlier file with the current values instead",
+            current.annotations.name
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the member that gives a service the spec that it had in an earlier release.

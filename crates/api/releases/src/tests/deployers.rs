@@ -74,6 +74,22 @@ fn an_admins_release_that_has_read_a_deployers_variable_gets_no_privileges() {
 }
 
 #[test]
+fn a_rollback_keeps_no_variables_of_a_deployer_in_a_privileged_spec() {
+    let mut shop = Shop::new();
+    shop.add_deployer();
+    let mut privileged = spec("web", "app:1");
+    privileged.task.container_mut().unwrap().capability_add = vec!["CAP_SYS_ADMIN".to_owned()];
+    shop.deploy(&[privileged]);
+    shop.deploy(&[spec("web", "app:2")]);
+    shop.deploy_as_deployer(&[with_password(spec("web", "app:2"), "theirs")]).unwrap();
+
+    let request = pb::RollbackReleaseRequest { number: 1, keeps_variables: true, ..<_>::default() };
+    let refused = shop.send_rollback(request).unwrap_err().to_string();
+
+    assert!(refused.contains("regains privileges"), "{refused}");
+}
+
+#[test]
 fn a_deployer_releases_and_rolls_back_only_their_own_stack() {
     let mut shop = Shop::new();
     shop.add_deployer();

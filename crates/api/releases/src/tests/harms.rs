@@ -107,7 +107,7 @@ impl Shop {
         self.service("web").unwrap().spec.task.container().unwrap().env.concat()
     }
 
-    fn send_rollback(&mut self, request: pb::RollbackReleaseRequest) -> Result<()> {
+    pub(super) fn send_rollback(&mut self, request: pb::RollbackReleaseRequest) -> Result<()> {
         let request = pb::RollbackReleaseRequest { stack: "shop".to_owned(), ..request };
         let caller = Caller { name: "bob".to_owned(), principal: ADMIN };
         self.edit(&ADMIN, |draft, entropy| roll_back(draft, &request, &caller, entropy)).map(drop)
