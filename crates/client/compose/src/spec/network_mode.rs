@@ -163,7 +163,9 @@ fn join(builder: &mut Builder<'_>, value: &Field<'_>, owner: &str) -> Result<()>
     let listed = builder.field.get("depends_on")?.map_or(Ok(Vec::new()), |list| list.named())?;
     let is_listed = listed.iter().any(|(name, _)| name == owner);
     let is_linked = networks::links(&builder.field)?.iter().any(|l| l.0 == owner);
+    let is_tunnel = is_tunnel_with_check(&declared);
     if !is_listed && !(is_linked && context.is_compose()) {
+        let until = if is_tunnel { "healthy" } else { "started" };
         builder.add(List::DependsOn, [format!("{full_name}:{until}")]);
     } else if is_tunnel && dependency["condition"] != "service_healthy" {
         // The file may have a reason, such as a check of the owner that calls this service.
