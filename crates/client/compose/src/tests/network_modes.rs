@@ -102,7 +102,7 @@ fn warns_where_several_nodes_make_a_difference() {
         (&format!("{socket}, {global}"), "", None),
         (host, host, Some("b and a may run on different nodes")),
         (host, &format!("{host}, {global}"), None),
-        (tunnel, "network_mode: 'service:a'", Some("before a is healthy")),
+        (tunnel, "network_mode: 'service:a', depends_on: [a]", Some("before a is healthy")),
     ] {
         let warnings = stack(&format!("\n  a: {{IMAGE, {a}}}\n  b: {{IMAGE, {b}}}")).warnings;
         assert_eq!(warnings.len(), usize::from(warning.is_some()), "{warnings:?}");

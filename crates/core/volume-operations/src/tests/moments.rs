@@ -30,7 +30,7 @@ impl World {
         (claim.pinned, claim.created) = (true, true);
 
         self.write([service.into(), task.into(), claim.into()].map(Action::Create).into());
-        self.wait(MINUTE);
+        self.wait(SECOND);
         self.finish();
     }
 
@@ -121,10 +121,10 @@ fn the_volumes_of_a_project_on_one_node_share_a_pause_until_that_fails() {
         world.reports(world.backup_of(volume).id, &[Phase::Failed]);
     }
     world.finish();
-    world.wait(HOUR);
+    world.wait(crate::due::RETRY_PAUSE + SECOND);
     assert_eq!(world.captured_with("rows"), ["rows"]);
 
     world.finish();
-    world.wait(24 * HOUR);
+    world.wait(24 * HOUR - crate::due::RETRY_PAUSE);
     assert_eq!(world.captured_with("rows"), ["rows", "uploads"]);
 }
