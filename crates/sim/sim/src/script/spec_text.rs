@@ -162,7 +162,7 @@ fn relate(spec: &mut ServiceSpec, key: &str, name: &str) -> Result<(), String> {
         _ => {
             labels.insert(LOGIN_LABEL.to_owned(), name.to_owned());
             let host = spec.annotations.name.replace('_', "-");
-            let route = format!("{host}.localhost:80,forward-auth=http://{name}:9091/");
+            let route = format!("{host}.localhost:80,scheme=http,forward-auth=http://{name}:9091/");
             spec.options.routes.insert(LOGIN_LABEL.to_owned(), route.parse()?);
         }
     }

@@ -30,7 +30,6 @@ pub(crate) fn steps(rng: &mut Rng, params: &mut Params) -> Vec<Step> {
         trouble: 0,
         lost_agents: 0,
         lost_managers: 0,
-        level: types::level::NEWEST.into(),
         ..params.clone()
     };
 
@@ -100,8 +99,8 @@ fn project(rng: &mut Rng, stack: &str, has_login: bool) -> Vec<String> {
     if has_login && rng.chance(7_000) {
         web.push_str(&format!(" login={LOGIN_SERVICE}"));
     }
-    // A route enables the ingress.
-    lines.push(format!("{web} route={stack}.localhost:80"));
+    // A route enables the ingress. With a certificate to order, the simulator would crash leaders.
+    lines.push(format!("{web} route={stack}.localhost:80,scheme=http"));
 
     if rng.chance(4_000) {
         let shared = if rng.chance(5_000) { data.as_str() } else { "" };
