@@ -222,7 +222,8 @@ fn the_room_is_kept_also_from_a_task_that_fits_nowhere_else() {
     assert_eq!(outcomes(&loss), [("db", Outcome::Moves, 1), ("web", Outcome::NoRoom, 0)]);
 
     world.set(1, NodeState::Down);
-    let waiting = world.tasks("web").into_iter().find(|task| task.is_runnable()).unwrap();
+    let tasks = world.tasks("web");
+    let waiting = tasks.iter().find(|task| task.status.state == TaskState::Pending).unwrap();
     assert!(waiting.status.err.contains("insufficient resources on 2 nodes"), "{waiting:?}");
 }
 

@@ -1,5 +1,6 @@
 //! Whether a project survives the loss of any one machine.
 
+use types::options::Dependency;
 use types::replication::GroupPhase;
 
 use super::replication::{report_error, world as replicated};
@@ -180,8 +181,9 @@ fn a_project_has_the_obstacles_of_its_login_service_and_of_what_that_depends_on(
     shop.options.routes.insert("main".to_owned(), "open.test:80".parse().unwrap());
     let guarded = "login.test:80,forward-auth=http://sso_auth:9091/".parse().unwrap();
     shop.options.routes.insert("guarded".to_owned(), guarded);
-    let mut auth = routed(service("sso_auth", &["keys"]), Some("sso_db"));
-    auth.options.routes.clear();
+    let mut auth = service("sso_auth", &["keys"]);
+    let users = Dependency { service: "sso_db".to_owned(), condition: Default::default() };
+    auth.options.depends_on.push(users);
 
     let mut world = World::new();
     world.enable_ingress(&[]);
