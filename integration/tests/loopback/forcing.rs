@@ -1,7 +1,7 @@
 //! One manager cannot override a quorum: `--force-new-cluster`, clones and rolled-back logs.
 
 use anyhow::ensure;
-use integration::{Cluster, Role};
+use integration::{Cluster, Problems, Role, expect_problems};
 
 use crate::advice::{advice, join_again};
 use crate::managers::{configs, copy, logged, make_leader, resume_all, wait_status, write};
@@ -169,55 +169,26 @@ fn a_manager_that_is_reverted_to_its_time_alone_exits_and_joins_again() -> anyho
     write(&cluster, 0, "after")
 }
 
-/// Returns two managers that have demoted the first. That is off, and has the state directory of
-/// the time when it was the only one. The second was then its worker, if `was_known`.
-fn first_manager_demoted_and_reverted(was_known: bool) -> anyhow::Result<Cluster> {
+#[test]
+#[ignore = "soak: restarts managers several times"]
+fn a_reverted_manager_that_knows_no_node_is_reported_by_the_cluster() -> anyhow::Result<()> {
+    expect_problems(&[Problems::Kind("second-cluster")]);
     let mut cluster = Cluster::loopback("sim")?;
-    cluster.form(1, usize::from(was_known))?;
+    cluster.form(1, 0)?;
     let (dir, alone) = (cluster.node(0).state_dir.clone(), cluster.dir().join("alone"));
     cluster.stop(0)?;
     copy(&dir, &alone)?;
     cluster.resume(0)?;
 
-    if was_known {
-        cluster.ctl_ok(0, &["node", "promote", "n2"])?;
-    } else {
-        cluster.join(0, Role::Manager, &[])?;
-    }
+    cluster.join(0, Role::Manager, &[])?;
     cluster.join(0, Role::Manager, &[])?;
     cluster.wait_voters(0, 3)?;
-
     cluster.kill(0)?;
     write(&cluster, 1, "kept")?;
     cluster.ctl_ok(1, &["node", "demote", "--detach", "n1"])?;
     cluster.wait_voters(1, 2)?;
+
     copy(&alone, &dir)?;
-    Ok(cluster)
-}
-
-#[test]
-#[ignore = "soak: restarts managers several times"]
-fn a_reverted_manager_asks_the_nodes_that_it_knew_before_it_serves() -> anyhow::Result<()> {
-    let mut cluster = first_manager_demoted_and_reverted(true)?;
-
-    cluster.start(0, &["run"])?;
-    ensure!(cluster.ended(0, SOON)?.code() == Some(5));
-    let output = cluster.node(0).log_tail(3);
-    let other = cluster.node(1).endpoint();
-    ensure!(output.contains(&format!("run `swarmd run --manager {other}`")), "{output}");
-
-    std::fs::rename(cluster.node(0).state_dir.join("raft"), cluster.dir().join("given-up"))?;
-    cluster.start(0, &["run", "--manager", &other])?;
-    cluster.wait("the node to return as a worker", SOON, |cluster| {
-        Ok((cluster.row(1, 0)?.status == "Ready").then_some(()))
-    })
-}
-
-#[test]
-#[ignore = "soak: restarts managers several times"]
-fn a_reverted_manager_that_knows_no_node_is_reported_by_the_cluster() -> anyhow::Result<()> {
-    let mut cluster = first_manager_demoted_and_reverted(false)?;
-
     cluster.resume(0)?;
 
     let expected = format!("the former manager at {} is running", cluster.node(0).endpoint());

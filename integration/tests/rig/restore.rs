@@ -1,9 +1,10 @@
 //! Restores on machines that have containers and volumes.
 
 use std::fs;
+use std::process::Command;
 
 use anyhow::{Result, ensure};
-use integration::Cluster;
+use integration::{Cluster, Role};
 
 use crate::support::{IMAGE, SOON, cluster, service};
 
@@ -101,4 +102,40 @@ fn a_restore_runs_no_task_twice_and_deletes_no_volume() -> Result<()> {
     ensure!(volume.len() == 64, "{volume}");
     cluster.ctl_ok(0, &["service", "rm", "db"])?;
     wait_docker(&cluster, 0, &format!("volume ls -q --filter=name={volume}"), "")
+}
+
+/// On loopback, all nodes connect from one address, so a manager cannot tell where they listen.
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn a_manager_with_an_old_disk_asks_the_nodes_that_it_knew_before_it_serves() -> Result<()> {
+    let Some(mut cluster) = cluster(1, 1)? else {
+        return Ok(());
+    };
+    let (dir, old) = (cluster.node(0).state_dir.clone(), cluster.dir().join("old"));
+    cluster.stop(0)?;
+    ensure!(Command::new("cp").arg("-a").args([&dir, &old]).status()?.success());
+    cluster.resume(0)?;
+
+    cluster.ctl_ok(0, &["node", "promote", &cluster.node(1).name])?;
+    cluster.join(0, Role::Manager, &[])?;
+    cluster.wait_voters(0, 3)?;
+    cluster.kill(0)?;
+    let name = cluster.node(0).name.clone();
+    cluster.wait("the others to demote the node", SOON, |cluster| {
+        Ok(cluster.ctl_ok(1, &["node", "demote", "--detach", &name]).ok())
+    })?;
+    cluster.wait_voters(1, 2)?;
+
+    fs::remove_dir_all(dir.join("raft"))?;
+    ensure!(Command::new("cp").arg("-aT").args([&old, &dir]).status()?.success());
+    cluster.start(0, &["run"])?;
+    ensure!(cluster.ended(0, SOON)?.code() == Some(5));
+    let (output, other) = (cluster.node(0).log_tail(3), cluster.node(1).endpoint());
+    ensure!(output.contains(&format!("run `swarmd run --manager {other}`")), "{output}");
+
+    fs::rename(dir.join("raft"), dir.join("given-up"))?;
+    cluster.start(0, &["run", "--manager", &other])?;
+    cluster.wait("the node to return as a worker", SOON, |cluster| {
+        Ok((cluster.row(1, 0)?.status == "Ready").then_some(()))
+    })
 }

@@ -5,7 +5,7 @@
 //! node that it knows whether that has become one of them. See `design/recovery.md`.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -76,15 +76,16 @@ fn has_started(status: &Arc<Status>) -> bool {
 }
 
 /// Returns where the other nodes would listen as managers: at the default port, or at this one's.
-fn addresses_of_others(state: &State, config: &ManagerConfig) -> Vec<(NodeId, String)> {
+fn addresses_of_others(state: &State, config: &ManagerConfig) -> BTreeSet<(NodeId, String)> {
     let own_port = config.advertise_addr.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let ports: BTreeSet<u16> = own_port.into_iter().chain([LISTEN_PORT]).collect();
 
-    let mut addresses = Vec::new();
+    let mut addresses = BTreeSet::new();
     for node in state.nodes().iter().filter(|node| node.id != config.node_id) {
-        if let Ok(ip) = node.status.addr.parse::<IpAddr>() {
-            addresses
-                .extend(ports.iter().map(|port| (node.id, SocketAddr::new(ip, *port).to_string())));
+        let advertised = node.conditions().advertised_addresses();
+        for ip in node.status.ip().into_iter().chain(advertised) {
+            let endpoints = ports.iter().map(|port| SocketAddr::new(ip, *port).to_string());
+            addresses.extend(endpoints.map(|endpoint| (node.id, endpoint)));
         }
     }
     addresses
