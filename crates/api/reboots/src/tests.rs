@@ -285,9 +285,16 @@ fn a_service_that_fits_nowhere_else_needs_the_flag() {
 
 #[test]
 fn no_flag_moves_a_task_away_from_unpinned_data() {
-    // No task waits for a directory of logs.
+    // No task waits for a path that has been written on several nodes.
     let mut world = World::new();
-    world.deploy("db", |spec| mount(spec, MountKind::Bind, "/srv/logs"));
+    for node in ["n2", "n3"] {
+        world.deploy(node, |spec| {
+            mount(spec, MountKind::Bind, "/srv/db");
+            let constraints = &mut spec.task.placement.get_or_insert_default().constraints;
+            constraints.push(format!("node.hostname=={node}"));
+        });
+    }
+    world.deploy("db", |spec| mount(spec, MountKind::Bind, "/srv/db"));
 
     world
         .start_with(&[1], |request| request.options.get_or_insert_default().allows_downtime = true);

@@ -24,9 +24,6 @@ const POLL_PERIOD: Duration = Duration::from_secs(5);
 /// The minimum time between two reports that a change of a volume's files causes.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long a host path may take to answer. A file server that is down never does.
-const PATH_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// The timeout for listing the volumes. The engine queries every volume plugin, and a plugin may
 /// hang.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -146,13 +143,13 @@ pub(crate) async fn report(session: Channel, executor: &dyn Executor, in_use: Ve
 
 /// Sorts host paths into those at which the node has files, and the others.
 async fn sort_paths(volumes: &dyn Volumes, paths: &[String]) -> (Vec<String>, Vec<String>) {
-    let lookups = paths.iter().map(|path| timeout(PATH_TIMEOUT, volumes.has_files(path)));
+    let lookups = paths.iter().map(|path| volumes.has_files(path));
     let answers = join_all(lookups).await;
 
     let mut found = Vec::new();
     let mut missing = Vec::new();
-    for (path, answer) in paths.iter().zip(answers) {
-        let list = if answer == Ok(true) { &mut found } else { &mut missing };
+    for (path, has_files) in paths.iter().zip(answers) {
+        let list = if has_files { &mut found } else { &mut missing };
         list.push(path.clone());
     }
     (found, missing)

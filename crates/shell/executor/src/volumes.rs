@@ -23,7 +23,7 @@ pub trait Volumes: Send + Sync {
     }
 
     /// Returns whether the node has a file, or a directory with entries, at a host path. An executor
-    /// that can tell lists [`types::Capability::PathReports`].
+    /// that can tell lists [`types::Capability::PathReports`], and answers within seconds.
     fn has_files<'a>(&'a self, _path: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(std::future::ready(false))
     }

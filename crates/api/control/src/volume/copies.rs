@@ -112,8 +112,10 @@ pub(super) fn split(state: &State, volume: &str, users: &Users) -> Option<pb::Vo
     let is_written = tasks.clone().any(|user| !user.mount.readonly);
     let has_members = tasks.clone().any(|user| types::members::is_member(&user.task.service_spec));
     let is_meant = tasks.clone().all(|user| {
-        user.mount.has_chosen_placement()
-            || volume_claims::is_limited_per_node(&user.task.service_spec)
+        // A task outlives a change of its service's limit.
+        let service = user.task.service_id.and_then(|id| state.services().get(id));
+        let spec = service.map_or(&user.task.service_spec, |service| &service.spec);
+        user.mount.has_chosen_placement() || volume_claims::is_limited_per_node(spec)
     });
     if !is_written || has_members || is_meant {
         return None;

@@ -59,7 +59,7 @@ fn scaling_down_pins_a_waiting_task_whose_volume_the_service_no_longer_mounts() 
 }
 
 #[test]
-fn scaling_up_frees_such_a_task() {
+fn scaling_up_does_not_free_such_a_task() {
     let mut world = world_with_claim(1);
     set_availability(&mut world, 2, Availability::Active);
     let task = world.pending(1, 1)[0];
@@ -67,7 +67,7 @@ fn scaling_up_frees_such_a_task() {
     assert_eq!(world.node_of(task), None);
 
     edit_service(&mut world, |spec| spec.mode = ServiceMode::Replicated { replicas: 2 });
-    assert_eq!(world.node_of(task), Some(2));
+    assert_eq!(world.node_of(task), None);
 }
 
 #[test]

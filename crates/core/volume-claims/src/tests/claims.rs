@@ -30,7 +30,7 @@ fn a_claim_is_released_only_if_no_task_can_have_written() {
 
 #[test]
 fn a_successor_waits_for_the_end_of_a_task_that_shares_its_copy() {
-    for (text, waits) in [("v,copies=one", true), ("v", false)] {
+    for (text, waits) in [("v,copies=one", true), ("v", true), ("v,copies=per-node", false)] {
         let mut world = Pinning::new();
         let web = world.service("web", 2, &[text]);
         let task = world.run(web, 2, 1);

@@ -4,10 +4,13 @@
 //! record of a converted bind mount. The engine does not prune it, because it has options, and
 //! deleting it leaves the path as it is.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use executor::{CommandOutput, ExecError, RunningCommand, Volume, VolumeStorage, Volumes};
 use tokio::sync::Semaphore;
@@ -21,6 +24,9 @@ use crate::secret_files::IdOffset;
 
 /// A file in a record's directory that says that the path has been a mount point.
 const MOUNT_POINT_MARKER: &str = "swarmd-mount-point";
+
+/// How long a report of the node waits for a path.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Limits the threads that a file system which does not respond can block.
 static LOOKUPS: Semaphore = Semaphore::const_new(16);
@@ -152,10 +158,36 @@ fn is_lost_and_found(entry: &io::Result<fs::DirEntry>) -> bool {
 }
 
 /// Returns whether a path is anything but missing or an empty directory. One that cannot be read
-/// counts as missing.
+/// counts as missing, and one that does not answer keeps its last result.
 pub(crate) async fn has_files(path: String) -> bool {
-    let found = blocking(move || content(Path::new(&path))).await;
-    matches!(found, Ok(Ok(Content::Directory | Content::File | Content::Special)))
+    // A file server that is down blocks one thread for each path, and none that a task needs.
+    let is_running = {
+        let mut lookups = last_lookups();
+        std::mem::replace(&mut lookups.entry(path.clone()).or_default().is_running, true)
+    };
+    if !is_running {
+        let path = path.clone();
+        let lookup = tokio::task::spawn_blocking(move || {
+            let found = content(Path::new(&path));
+            let has_files =
+                matches!(found, Ok(Content::Directory | Content::File | Content::Special));
+            last_lookups().insert(path, Lookup { is_running: false, has_files });
+        });
+        let _may_finish_later = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await;
+    }
+    last_lookups().get(&path).is_some_and(|lookup| lookup.has_files)
+}
+
+/// The state of [`has_files`] for one path.
+#[derive(Clone, Copy, Default)]
+struct Lookup {
+    is_running: bool,
+    has_files: bool,
+}
+
+fn last_lookups() -> MutexGuard<'static, BTreeMap<String, Lookup>> {
+    static BY_PATH: Mutex<BTreeMap<String, Lookup>> = Mutex::new(BTreeMap::new());
+    BY_PATH.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Answers a client's [question](probe) about a path.

@@ -178,7 +178,12 @@ impl Comparison<'_> {
             && let Some(required) = binding.required
             && required.nodes.iter().eq([&self.lost])
         {
-            return Some(Verdict::new(Outcome::Waits, format!("volume {}", required.volume)));
+            // No recovery brings back the files at a host path without a claim.
+            return Some(if required.is_path() {
+                Verdict::new(Outcome::Stops, format!("no other node has {}", required.volume))
+            } else {
+                Verdict::new(Outcome::Waits, format!("volume {}", required.volume))
+            });
         }
 
         match absence(self.after, task) {
