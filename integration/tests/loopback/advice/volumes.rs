@@ -102,6 +102,26 @@ fn a_service_that_could_never_reach_its_volumes_is_refused_with_a_remedy() -> Re
     Ok(())
 }
 
+/// These problems need an engine, or the state of an earlier release.
+#[test]
+fn the_commands_for_data_on_another_node_or_on_a_stock_engine_work() -> Result<()> {
+    let cluster = &mut with_database()?;
+    advice("run `swarmctl volume pin {volume} NODE` with the node whose")
+        .with(&["data", "n1"])
+        .run(cluster, 0)?;
+    wait_on(cluster, "db", "n1")?;
+    advice("select the copy to use with `swarmctl volume pin {volume} NODE`;")
+        .with(&["data", "n2"])
+        .run(cluster, 0)?;
+    wait_on(cluster, "db", "n2")?;
+
+    advice("`swarmctl service update --container-label-add {label}=false {service}`")
+        .with(&["swarm.volume.image", "db", "--detach"])
+        .run(cluster, 0)?;
+    assert_has(ctl(cluster, "service inspect db")?.ok()?, "\"swarm.volume.image\": \"false\"");
+    Ok(())
+}
+
 /// Generations need an engine, so `rig/generations.rs` triggers these messages.
 #[test]
 fn the_commands_for_a_superseded_copy_work() -> Result<()> {

@@ -151,12 +151,8 @@ fn remedy_for_split(state: &State, sides: [&RequiredNodes; 2]) -> Option<String>
     if is_path[1] {
         let [(volume, home), (path, holder)] = sides;
         let copy = format!("copy {path} to node {}", host(state, home));
-        let to = host(state, holder);
-        return Some(if is_path[0] {
-            copy
-        } else {
-            format!("{copy}, or run `swarmctl volume move {volume} {to}`")
-        });
+        let or_move = format!("{copy}, or {}", bring_together(state, volume, holder));
+        return Some(if is_path[0] { copy } else { or_move });
     }
     if let Some((volume, lost)) = sides.iter().find(|(_, node)| state.is_node_lost(*node)) {
         return Some(remedy_for_lost_node(state, volume, *lost));
@@ -164,8 +160,12 @@ fn remedy_for_split(state: &State, sides: [&RequiredNodes; 2]) -> Option<String>
     let [(_, to), (volume, from)] = sides;
     let is_claimed = state.claims_of(volume).map(|c| c.node).eq([from]);
     let can_move = is_claimed && [to, from].iter().all(|n| state.inventories().contains(*n));
-    let to = host(state, to);
-    can_move.then(|| format!("bring them together with `swarmctl volume move {volume} {to}`"))
+    can_move.then(|| bring_together(state, volume, to))
+}
+
+fn bring_together(state: &State, volume: &str, node: NodeId) -> String {
+    let to = host(state, node);
+    format!("bring them together with `swarmctl volume move {volume} {to}`")
 }
 
 /// The remedy for a task whose volumes allow it no node.
@@ -300,11 +300,10 @@ pub fn dropped_data(state: &State) -> Vec<(&str, pb::VolumeProblem)> {
             "service {service} keeps {what} in an anonymous volume on node {node}, whose stock \
              Docker Engine gives the next task an empty one"
         );
+        let label = types::image_volume::LABEL;
         let hint = format!(
-            "on that node, save the files with `docker cp`, and then mount a named volume there; \
-             if they are not needed, run `swarmctl service update --container-label-add {}=false \
-             {service}`",
-            types::image_volume::LABEL
+            "copy the files out of the container, and then mount a named volume there; if they are \
+             not needed, run `swarmctl service update --container-label-add {label}=false {service}`"
         );
         problems.push((service, problem("not-kept", message, hint)));
     }
