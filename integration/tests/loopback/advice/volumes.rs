@@ -115,8 +115,8 @@ fn the_commands_for_data_on_another_node_or_on_a_stock_engine_work() -> Result<(
         .run(cluster, 0)?;
     wait_on(cluster, "db", "n2")?;
 
-    advice("`swarmctl service update --container-label-add {label}=false {service}`")
-        .with(&["swarm.volume.image", "db", "--detach"])
+    advice("`swarmctl service update --container-label-add {label} {service}`")
+        .with(&["swarm.volume.image=false", "db", "--detach"])
         .run(cluster, 0)?;
     assert_has(ctl(cluster, "service inspect db")?.ok()?, "\"swarm.volume.image\": \"false\"");
     Ok(())

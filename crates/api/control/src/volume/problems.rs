@@ -300,10 +300,10 @@ pub fn dropped_data(state: &State) -> Vec<(&str, pb::VolumeProblem)> {
             "service {service} keeps {what} in an anonymous volume on node {node}, whose stock \
              Docker Engine gives the next task an empty one"
         );
-        let label = types::image_volume::LABEL;
+        let label = format!("{}=false", types::image_volume::LABEL);
         let hint = format!(
             "copy the files out of the container, and then mount a named volume there; if they are \
-             not needed, run `swarmctl service update --container-label-add {label}=false {service}`"
+             not needed, run `swarmctl service update --container-label-add {label} {service}`"
         );
         problems.push((service, problem("not-kept", message, hint)));
     }
