@@ -11,7 +11,7 @@ use cluster_state::State;
 use control_base::lookup::service_named;
 use overlay::reach::{PortDefaults, Reach, ServiceReach, has_defaults};
 use types::port_set::PortSet;
-use types::service::{PortConfig, Protocol};
+use types::service::{PortConfig, Protocol, PublishMode};
 use types::{Node, NodeId};
 
 use super::{Effect, ServiceChange};
@@ -46,7 +46,7 @@ pub(super) fn closed(before: &State, after: &State, change: &ServiceChange<'_>) 
 
         let number = port.published_port;
         let was_open = open_nodes(before, asked, old_reach.of(asked, number));
-        for how in describe(after, &was_open, new_reach.of(asked, number)) {
+        for how in describe(after, asked, &was_open, new_reach.of(asked, number)) {
             by_cause.entry(how).or_default().push((port.protocol, number));
         }
     }
@@ -110,10 +110,19 @@ fn open_nodes(state: &State, asked: &PortConfig, reach: Reach) -> BTreeSet<NodeI
 }
 
 /// Says where and why a port closes, and how to keep it open.
-fn describe(state: &State, was_open: &BTreeSet<NodeId>, reach: Reach) -> Vec<String> {
+fn describe(
+    state: &State,
+    asked: &PortConfig,
+    was_open: &BTreeSet<NodeId>,
+    reach: Reach,
+) -> Vec<String> {
     let nodes = match reach {
         Reach::Localhost(why) if !was_open.is_empty() => {
-            return vec![format!("except on localhost, because {why}; {GIVE_ADDRESS}")];
+            let advice = match asked.publish_mode {
+                PublishMode::Host => "to keep it open, give it `host_ip: 0.0.0.0`",
+                PublishMode::Ingress => GIVE_ADDRESS,
+            };
+            return vec![format!("except on localhost, because {why}; {advice}")];
         }
         Reach::Localhost(_) | Reach::AsPublished => return Vec::new(),
         Reach::Nodes(nodes) => nodes,
