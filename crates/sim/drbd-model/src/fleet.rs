@@ -177,6 +177,21 @@ impl Fleet {
         self.shared.ledger.violation.take().map_or(Ok(()), Err)
     }
 
+    /// Lets every device that is still connected to a machine which is off notice that. In a tick,
+    /// that happens by chance, which has no upper limit, whereas DRBD's timeout has.
+    pub fn time_out_links(&mut self, lost: NodeId) {
+        if self.machines.get(&lost).is_some_and(|machine| machine.is_on) {
+            return;
+        }
+
+        let replicas = self.machines.values_mut().flat_map(|m| m.replicas.values_mut());
+        for drbd in replicas.map(|replica| &mut replica.drbd) {
+            if drbd.peer() == Some(lost) && drbd.session().is_some() && !drbd.has_input() {
+                drbd.close(Link::Waiting);
+            }
+        }
+    }
+
     /// Checks that a node has all acknowledged writes of a volume, in a replication group or else
     /// locally.
     ///

@@ -21,6 +21,9 @@ use crate::world::{Event, World};
 /// The time for an election, a failover, and a chain of services that wait for each other.
 pub(crate) const RECOVERY_TIME: u64 = 40 * SEC;
 
+/// The time after which DRBD has certainly noticed that its peer is off.
+const LINK_TIMEOUT: u64 = 15 * SEC;
+
 /// A service that must run after the loss, and the prediction that says so.
 #[derive(Debug)]
 pub(crate) struct Promise {
@@ -36,6 +39,7 @@ impl World {
             self.after(RECOVERY_TIME, Event::CheckPromises(promises));
         }
         self.stop_node(Act::RebootNode, at, us, false);
+        self.after(LINK_TIMEOUT, Event::LinksTimeOut(at));
     }
 
     fn ask_for_promises(&mut self, leader: usize, lost: usize) -> Vec<Promise> {

@@ -73,6 +73,8 @@ pub(crate) enum Event {
     KeyReport(Box<KeyReport>),
     /// The machines of `drbd-model` advance.
     ReplicationTick,
+    /// The peers of an agent's machine stop waiting for its replicated volumes.
+    LinksTimeOut(usize),
     /// The prediction for a lost machine is compared with what has happened.
     CheckPromises(Vec<Promise>),
     /// A client reads.
@@ -402,6 +404,7 @@ impl World {
             Event::OperationReport(at, node, id, to) => self.operation_report(at, node, (id, to)),
             Event::KeyReport(report) => self.key_report(*report),
             Event::ReplicationTick => self.tick_replication(),
+            Event::LinksTimeOut(at) => self.time_out_links(at),
             Event::CheckPromises(promises) => self.check_promises(&promises),
             Event::Read => self.client_reads(),
             Event::Watch(at) => self.watch(at),

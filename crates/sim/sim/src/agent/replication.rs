@@ -154,6 +154,11 @@ impl World {
         }
     }
 
+    /// Ends the connections to the machine of an agent, if that is off.
+    pub(crate) fn time_out_links(&mut self, at: usize) {
+        self.replication.fleet.time_out_links(self.agents[at].node);
+    }
+
     /// Delivers the orders of the manager that an agent is connected to, and the agent's report.
     /// Only the start of the stream is confirmed, so a deposed leader still sends old orders.
     fn exchange_with_leader(&mut self, at: usize) {
