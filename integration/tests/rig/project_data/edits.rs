@@ -8,8 +8,8 @@ use crate::backups::assert_has;
 const SITE: &str = r#"services:
   web:
     <<: *base
-    command: [sh, -c, "test $${MODE} = works && sleep 900"]
-    environment: {MODE: "${MODE:-works}"}
+    command: [sh, -c, "! grep crash /www/page && sleep 900"]
+    environment: {VERSION: "${VERSION:-1}"}
     volumes: ["./html:/www"]
 "#;
 
@@ -54,12 +54,14 @@ fn tracked_edits_follow_deploys_and_rollbacks() -> Result<()> {
     shop.compose("rollback 2")?.ok()?;
     assert_eq!(shop.in_site("cat page")?, "2");
 
-    shop.write("html/page", "3")?;
-    shop.write(".env", "MODE=crashes")?;
+    // The file itself keeps every task from running.
+    shop.write("html/page", "crash")?;
+    shop.write(".env", "VERSION=2")?;
     assert_has(shop.refused_up("")?, "restored file ./html/page");
-    assert_eq!(shop.in_site("cat page")?, "2");
+    let page = shop.cluster.wait("a task to run", SLOW, |_| shop.in_site("cat page").map(Some))?;
+    assert_eq!(page, "2");
 
-    shop.write(".env", "")?;
+    shop.write("html/page", "3")?;
     shop.in_site("printf theirs > page")?;
     assert_has(shop.refused_up("--accept")?, "both you and the application have changed");
     assert_has(shop.compose("rollback 1")?.refused(1)?, "the application has changed");

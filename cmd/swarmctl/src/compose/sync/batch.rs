@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use compose::{Owners, SeedFile};
 use deploy::{Baseline, Fingerprint};
@@ -16,6 +17,10 @@ use super::rule::{Preference, Step};
 use super::volume::{Existing, Outgoing, VolumeCopy};
 use crate::client::Client;
 use crate::error::{CliError, Result};
+use crate::wait::Wait;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const CONTAINER_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A version of a file that the volume is to have.
 pub(super) struct Wanted {
@@ -200,16 +205,24 @@ fn has_been_edited(file: &Wanted) -> bool {
     Fingerprint::of_file(local).ok() != Some(file.fingerprint)
 }
 
+/// A service that keeps crashing has no usable container for a moment after each crash.
 async fn find_copies<'a>(
     client: &'a Client,
     stack: &str,
     volume: &str,
 ) -> Result<Vec<VolumeCopy<'a>>> {
-    let copies = VolumeCopy::find_all(client, stack, volume).await?;
-    if copies.is_empty() {
-        return Err(CliError::Failed("no container writes to the volume".to_owned()));
+    let mut wait = Wait::begin().every(RETRY_PAUSE).at_most(CONTAINER_WAIT_MAX);
+    loop {
+        let copies = VolumeCopy::find_all(client, stack, volume).await?;
+        let shown = match copies.first() {
+            Some(copy) => copy.require_visible().await,
+            None => Err(CliError::Failed("no container writes to the volume".to_owned())),
+        };
+        if shown.is_ok() || wait.is_over() {
+            return shown.map(|()| copies);
+        }
+        wait.pause().await;
     }
-    Ok(copies)
 }
 
 /// A batch that has just been compared.

@@ -86,7 +86,7 @@ impl<'a> Transfer<'a> {
         let releases = release::list(self.client, &self.stack).await?;
         let number = releases.first().map_or(1, |newest| newest.number) + 1;
         let mut records = Vec::new();
-        let mut is_undone = false;
+        let mut early_undo = None;
         let result = match Box::pin(self.write(Some(number), &mut records)).await {
             Err(error) => Err(error),
             Ok(()) => {
@@ -95,18 +95,24 @@ impl<'a> Transfer<'a> {
                     result = &mut change => result,
                     () = self.await_rollback(number) => {
                         let (result, undone) = tokio::join!(change, Box::pin(self.undo(&records)));
-                        is_undone = undone.is_ok();
+                        early_undo = Some(undone);
                         result
                     }
                 }
             }
         };
 
-        if result.is_err()
-            && !is_undone
-            && !records.is_empty()
-            && let Err(why) = Box::pin(self.undo_unless_kept(number, &records)).await
-        {
+        if result.is_ok() || records.is_empty() {
+            return result;
+        }
+
+        let undone = match early_undo {
+            Some(Ok(())) => Ok(()),
+            // The rollback was replacing the containers, and may have failed for lack of the files.
+            Some(Err(_)) => Box::pin(self.undo(&records)).await,
+            None => Box::pin(self.undo_unless_kept(number, &records)).await,
+        };
+        if let Err(why) = undone {
             out::note(&format!("warning: cannot restore the replaced files: {why}"));
             out::note("hint: `swarmctl compose rollback` restores them");
         }

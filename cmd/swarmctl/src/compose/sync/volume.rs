@@ -1,5 +1,6 @@
 //! Reads and writes the files of a volume through a container that mounts it.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Seek};
@@ -9,8 +10,9 @@ use std::path::{Path, PathBuf};
 use compose::{Owners, SeedFile};
 use deploy::Fingerprint;
 use tar::{EntryType, Header, HeaderMode};
+use wire::api::list_tasks_request::Filters;
 use wire::api::task_spec::Runtime;
-use wire::api::{Mount, Service, Task};
+use wire::api::{Mount, Service, Task, TaskSpec, TaskState};
 
 use super::databases::{is_sqlite_header, read_header};
 use super::replaced::{self, SavedFile};
@@ -18,6 +20,7 @@ use crate::client::Client;
 use crate::compose::cp::remote::Container;
 use crate::compose::replicas;
 use crate::error::{CliError, Result};
+use crate::list;
 use crate::resolve::Named;
 
 /// The bit of a mode that is part of a [`Fingerprint`].
@@ -70,8 +73,27 @@ pub(super) struct VolumeCopy<'a> {
     covered: Vec<PathBuf>,
 }
 
-fn mounts(service: &Service) -> &[Mount] {
-    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+/// Returns the tasks with a container on the nodes that have a replica of the service now, newest
+/// first. In a crash loop, the newest task waits for its start, and earlier ones have ended.
+async fn tasks_with_containers(client: &Client, service: &Service) -> Result<Vec<Task>> {
+    let current = replicas::of(client, [service]).await?;
+    let filters = Filters { service_ids: vec![service.id.clone()], ..Filters::default() };
+    let mut tasks = list::tasks(client, &filters, false).await?;
+
+    tasks.retain(|task| {
+        let is_prepared = replicas::state(task) == TaskState::Ready;
+        (is_prepared || replicas::has_container(task))
+            && task.desired_state() != TaskState::Remove
+            && current.iter().any(|replica| replica.node_id == task.node_id)
+    });
+    tasks.sort_by_key(|task| {
+        let created = task.meta.as_ref().and_then(|meta| meta.created_at);
+        Reverse(created.map(|time| (time.seconds, time.nanos)))
+    });
+    Ok(tasks)
+}
+
+fn mounts(task: Option<&TaskSpec>) -> &[Mount] {
     match task.and_then(|task| task.runtime.as_ref()) {
         Some(Runtime::Container(container)) => &container.mounts,
         _ => &[],
@@ -107,37 +129,53 @@ impl<'a> VolumeCopy<'a> {
 
         let mut found = Vec::new();
         for (name, service) in &services {
-            let is_whole =
-                |mount: &&Mount| root_of(mount, volume) == Some(Path::new(&mount.target));
-            let Some(mount) = mounts(service).iter().find(is_whole) else {
-                continue;
-            };
-
-            let target = Path::new(&mount.target);
-            let covered: Vec<_> = mounts(service)
-                .iter()
-                .filter(|other| root_of(other, volume) != Some(target))
-                .map(|other| PathBuf::from(&other.target))
-                .filter(|other| other.starts_with(target))
-                .collect();
-            let tasks = replicas::of(client, [service]).await?;
-            found.extend(tasks.into_iter().filter(replicas::has_container).map(|task| Self {
-                client,
-                service: name.clone(),
-                task,
-                target: target.to_owned(),
-                covered: covered.clone(),
-            }));
+            let spec = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+            if mounts(spec).iter().any(|mount| mount.source == volume) {
+                let tasks = tasks_with_containers(client, service).await?.into_iter();
+                found.extend(tasks.filter_map(|task| Self::of(client, name, task, volume)));
+            }
         }
 
-        // A task that has ended may be on a node that the volume has left since.
         if found.iter().any(|copy| replicas::runs(&copy.task)) {
             found.retain(|copy| replicas::runs(&copy.task));
+        } else {
+            found = Self::prefer_visible(found).await;
         }
 
         found.sort_by_key(|copy| (copy.task.node_id.clone(), copy.covered.len()));
         found.dedup_by(|a, b| a.task.node_id == b.task.node_id);
         Ok(found)
+    }
+
+    /// Returns the copy that a task has, if it writes to the whole volume.
+    fn of(client: &'a Client, service: &str, task: Task, volume: &str) -> Option<Self> {
+        let mounts = mounts(task.spec.as_ref());
+        let is_whole = |mount: &&Mount| root_of(mount, volume) == Some(Path::new(&mount.target));
+        let target = PathBuf::from(&mounts.iter().find(is_whole)?.target);
+
+        let covered = mounts
+            .iter()
+            .filter(|other| root_of(other, volume) != Some(target.as_path()))
+            .map(|other| PathBuf::from(&other.target))
+            .filter(|other| other.starts_with(&target))
+            .collect();
+        Some(Self { client, service: service.to_owned(), task, target, covered })
+    }
+
+    /// Keeps the first container of each node that shows the volume. If no container does, all
+    /// stay, so that the caller learns why.
+    async fn prefer_visible(copies: Vec<Self>) -> Vec<Self> {
+        let mut visible: Vec<Self> = Vec::new();
+        let mut others = Vec::new();
+        for copy in copies {
+            let has_node = visible.iter().any(|other| other.task.node_id == copy.task.node_id);
+            if !has_node && copy.require_visible().await.is_ok() {
+                visible.push(copy);
+            } else {
+                others.push(copy);
+            }
+        }
+        if visible.is_empty() { others } else { visible }
     }
 
     fn container(&self) -> Container<'_> {

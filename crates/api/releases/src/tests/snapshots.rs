@@ -169,6 +169,8 @@ fn a_task_that_waits_for_the_capture_has_not_converted_the_data() {
         shop.report_slow_tasks(TaskState::Starting, "waiting for the snapshot of its volumes");
         shop.work_until_swapping();
         if is_captured {
+            // The new image starts only once its snapshot is complete.
+            shop.work(&|_| false);
             shop.work(&|_| false);
         }
         assert_eq!(shop.0.state.tasks().count(TaskState::Starting), 1);
@@ -266,8 +268,9 @@ fn a_copy_that_never_ends_holds_the_deploy_back_for_ten_minutes() {
     assert_eq!(shop.active_images(), ["db:1"]);
 
     shop.0.run(60 * SECOND).unwrap();
-    assert_eq!(shop.history()[0].outcome, "deployed");
-    shop.assert_undo_refused(0, "did not respond");
+    let release = shop.finish();
+    assert!(release.failure.contains("did not respond"), "{release:?}");
+    assert_eq!(shop.image("db"), "db:1");
 }
 
 #[test]
