@@ -22,8 +22,10 @@ use self::score::Score;
 use crate::proto::GENERATED;
 use crate::workspace::{Workspace, cargo, root, stdout_of, target_dir};
 
-/// Rings 0 to 2, which do no I/O. A mutant of another crate could delete files or end processes.
-const PURE_RINGS: [&str; 3] = ["crates/core", "crates/codec", "crates/api"];
+/// Rings 0 to 2 and the deploy planner, which do no I/O. A mutant of another crate could delete
+/// files or end processes.
+const PURE_DIRS: [&str; 4] =
+    ["crates/core", "crates/codec", "crates/api", "crates/client/deploy-plan"];
 
 /// A mutant whose tests take longer than this is caught, because it has made a loop endless.
 const TEST_SECONDS_MAX: &str = "120";
@@ -55,7 +57,7 @@ pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
             crates = pure_crates_of(&workspace, files.lines());
         }
     }
-    ensure!(!crates.is_empty(), "the diff changes no crate in {}", PURE_RINGS.join(", "));
+    ensure!(!crates.is_empty(), "the diff changes no crate in {}", PURE_DIRS.join(", "));
     stdout_of(cargo().args(["mutants", "--version"]))
         .context("cargo-mutants is missing; run `cargo install --locked cargo-mutants`")?;
 
@@ -82,7 +84,7 @@ fn git(args: &[&str]) -> anyhow::Result<String> {
 }
 
 fn is_pure(dir: &Path) -> bool {
-    PURE_RINGS.iter().any(|ring| dir.starts_with(ring))
+    PURE_DIRS.iter().any(|pure| dir.starts_with(pure))
 }
 
 fn require_pure(workspace: &Workspace, names: &[String]) -> anyhow::Result<BTreeSet<String>> {
@@ -91,7 +93,7 @@ fn require_pure(workspace: &Workspace, names: &[String]) -> anyhow::Result<BTree
         ensure!(
             is_pure(&package.dir),
             "{name} does I/O, so a mutant could harm this machine; choose a crate in {}",
-            PURE_RINGS.join(", ")
+            PURE_DIRS.join(", ")
         );
     }
     Ok(names.iter().cloned().collect())

@@ -8,8 +8,10 @@ const RINGS: [&str; 4] = ["crates/core", "crates/codec", "crates/api", "crates/s
 /// Crates that the core must not depend on outside its tests.
 const BANNED_IN_CORE: [&str; 4] = ["tokio", "tonic", "prost", "futures-util"];
 
-/// Pairs in which the first crate must not reach the second, because builds would be slow.
-const BANNED_PATHS: [(&str, &str); 6] = [
+/// Pairs in which the first crate must not reach the second, because builds would be slow, or
+/// because the first does no I/O.
+const BANNED_PATHS: [(&str, &str); 7] = [
+    ("deploy-plan", "tokio"),
     ("wire", "tonic"),
     ("control", "tonic"),
     ("swarm-sim", "tonic"),
