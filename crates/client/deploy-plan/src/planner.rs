@@ -13,10 +13,10 @@ use crate::files::Files;
 use crate::image_volumes::Unnamed;
 use crate::images::Image;
 use crate::{
-    Error, Facts, Harms, Method, Notes, OnHarm, Plan, Request, Result, Sources, Step, actions,
-    added_keys, backups, conflicts, file_owners, host_paths, image_volumes, images, leader, logins,
-    method, one_off, places, platforms, port_defaults, renames, replication, sequence, sources,
-    specs, take_over,
+    Action, Error, Facts, Harms, Method, Notes, OnHarm, Plan, Request, Result, Sources, Step,
+    actions, added_keys, backups, conflicts, file_owners, host_paths, image_volumes, images,
+    leader, logins, method, one_off, places, platforms, port_defaults, renames, replication,
+    sequence, sources, specs, take_over,
 };
 
 /// Plans a deploy. `notes` gets the messages for the user, also if there is no plan.
@@ -177,6 +177,9 @@ fn conclude(mut draft: Draft<'_>, facts: Facts<'_>, notes: &mut Notes) -> Result
     let history = cluster.releases(&draft.stack.name)?;
     plan.last_release = history.releases.first().map_or(0, |newest| newest.number);
     plan.method = method::choose(&draft, &plan.steps, &history, notes)?;
+    if plan.method == Method::Nothing {
+        plan.steps.iter_mut().for_each(|step| step.action = Action::Keep);
+    }
     plan.pulled = used_pulls(&draft, &plan.steps);
 
     let left_out = draft.sources.left_out.iter();

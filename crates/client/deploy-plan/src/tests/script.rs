@@ -154,6 +154,9 @@ impl World {
             edit_file_references(&mut spec, |kind, name, id| {
                 id.clone_from(self.file_id(kind, name).unwrap_or_else(|| panic!("no {name}")));
             });
+            for attachment in &mut spec.task.get_or_insert_default().networks {
+                attachment.target = self.network(&attachment.target).unwrap().unwrap().id;
+            }
             self.put_service(spec)?;
         }
         Ok(())

@@ -163,13 +163,14 @@ impl World {
     }
 
     pub(super) fn create_file(&mut self, file: &File) -> Outcome<String> {
-        let id = self.cluster.write(|draft, ids| match file.change() {
-            Change::Secret(spec) => control::secret::create(draft, spec.try_into().unwrap(), ids)
-                .map(|secret| secret.id.to_string()),
-            Change::Config(spec) => control::config::create(draft, spec.try_into().unwrap(), ids)
-                .map(|config| config.id.to_string()),
-            _ => unreachable!("a file is a secret or a config"),
-        })?;
+        let id =
+            self.cluster.write(|draft, ids| match file.change() {
+                Change::Secret(spec) => control::secret::create(draft, spec.into(), ids)
+                    .map(|secret| secret.id.to_string()),
+                Change::Config(spec) => control::config::create(draft, spec.into(), ids)
+                    .map(|config| config.id.to_string()),
+                _ => unreachable!("a file is a secret or a config"),
+            })?;
 
         self.files.insert(id.clone(), file.clone());
         Ok(id)
