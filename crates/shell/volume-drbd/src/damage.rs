@@ -5,6 +5,7 @@
 //! repairs only what concerns no file. Anything else is left to the operator, who can try the other
 //! copy first. See "Damaged file systems" in `design/replicated-volumes.md`.
 
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -29,7 +30,12 @@ const HARMLESS_QUESTIONS: [&str; 3] = [
 
 /// What the node knows about errors in the file system of one group.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Damage(Arc<Mutex<Finding>>);
+pub(crate) struct Damage {
+    finding: Arc<Mutex<Finding>>,
+    /// The errors that the file system had when the node found it mounted. The count goes back to
+    /// the last check, and 0.7.0 has mounted file systems without one.
+    inherited_errors: Arc<Mutex<Option<u64>>>,
+}
 
 #[derive(Debug, Default, PartialEq, Eq)]
 enum Finding {
@@ -43,13 +49,22 @@ enum Finding {
 
 impl Damage {
     fn finding(&self) -> MutexGuard<'_, Finding> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.finding.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn inherited_errors(&self) -> MutexGuard<'_, Option<u64>> {
+        self.inherited_errors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether the file system is known to have errors. This never waits for the device.
     pub(crate) fn observe(&self, device: &Path) -> bool {
-        if count_errors(device).is_some_and(|count| count > 0) {
-            self.note_errors();
+        if let Some(name) = kernel_name(device)
+            && let Some(count) = count_errors(&name)
+        {
+            let inherited = *self.inherited_errors().get_or_insert(count);
+            if count > inherited || (count > 0 && refuses_writes(&name)) {
+                self.note_errors();
+            }
         }
         *self.finding() != Finding::Sound
     }
@@ -65,6 +80,7 @@ impl Damage {
     /// Forgets all findings, because the file system is sound, or is now another node's concern.
     pub(crate) fn forget(&self) {
         *self.finding() = Finding::Sound;
+        *self.inherited_errors() = Some(0);
     }
 
     /// Mounts a file system, unless it has errors that need an operator.
@@ -159,14 +175,27 @@ fn concerns_files(output: &str) -> bool {
     refusals.any(|line| !HARMLESS_QUESTIONS.iter().any(|question| line.ends_with(question)))
 }
 
-/// Returns the kernel's count of errors, while it has an ext4 on the device mounted.
-fn count_errors(device: &Path) -> Option<u64> {
+/// Returns the name under which the kernel describes an ext4 on the device.
+fn kernel_name(device: &Path) -> Option<OsString> {
     let number = device.metadata().ok()?.rdev();
     let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));
     let entry = fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
+    entry.file_name().map(OsStr::to_owned)
+}
 
-    let counter = Path::new("/sys/fs/ext4").join(entry.file_name()?).join("errors_count");
+/// Returns the count of errors since the last check, while the file system is mounted.
+fn count_errors(name: &OsStr) -> Option<u64> {
+    let counter = Path::new("/sys/fs/ext4").join(name).join("errors_count");
     fs::read_to_string(counter).ok()?.trim().parse().ok()
+}
+
+/// Whether the mounted file system has turned read-only. Kernels differ in what they call that.
+fn refuses_writes(name: &OsStr) -> bool {
+    let options = fs::read_to_string(Path::new("/proc/fs/ext4").join(name).join("options"));
+    options
+        .unwrap_or_default()
+        .lines()
+        .any(|line| matches!(line, "ro" | "emergency_ro" | "shutdown"))
 }
 
 /// Whether the output of `dumpe2fs -h` shows an error since the last check.

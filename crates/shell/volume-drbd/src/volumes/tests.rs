@@ -419,3 +419,23 @@ async fn a_restore_announces_its_size_until_the_group_has_room() {
 
     assert_eq!((waited, volume_replica::announced_bytes(&mount_point)), (Ok(()), 0));
 }
+
+#[tokio::test]
+async fn an_error_from_before_the_mount_does_not_stop_a_file_system_that_works() {
+    let Some(rig) = Rig::new().await else { return };
+    rig.add("db", "kept");
+    rig.serve().await;
+    rig.volumes().unmount().await.unwrap();
+    rig.debugfs("ssv error_count 1").await;
+
+    // 0.7.0 mounts without a check.
+    rig.volumes().file_system.mount(&rig.programs).await.unwrap();
+    let damage = Damage::default();
+    assert!(!damage.observe(&rig.device));
+
+    let entry = Path::new("/sys/fs/ext4").join(rig.device.file_name().unwrap());
+    assert_eq!(fs::read_to_string(entry.join("errors_count")).unwrap().trim(), "1");
+    fs::write(entry.join("trigger_fs_error"), "test").unwrap();
+    assert!(Damage::default().observe(&rig.device), "a daemon that starts now sees it too");
+    assert!(damage.observe(&rig.device));
+}
