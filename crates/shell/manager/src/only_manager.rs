@@ -46,11 +46,13 @@ pub(crate) async fn check(
         return Ok(());
     }
 
-    // This manager has chosen to continue without its former managers, and reports them instead.
-    let mut nodes = addresses_of_others(&store.state(), config);
-    let former = former_managers::load(&config.raft_dir);
-    nodes.retain(|(_, addr)| !former.contains(addr));
+    // This manager has continued without others. If one of those leads now, that may be the one with
+    // the old state, so both only report each other.
+    if !former_managers::load(&config.raft_dir).is_empty() {
+        return Ok(());
+    }
 
+    let nodes = addresses_of_others(&store.state(), config);
     let dialer = &Dialer::member(config.credentials.clone());
     let members = &members;
     let questions = nodes.into_iter().map(|(node, addr)| async move {
