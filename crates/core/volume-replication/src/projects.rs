@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use cluster_state::State;
-use types::naming::STACK_LABEL;
+use types::members::stack_of;
 use types::replication::ReplicationGroup;
-use types::{Node, NodeId, ServiceSpec};
+use types::{Node, NodeId};
 use volume_claims::Group;
 use volume_claims::peers::is_spread;
 
@@ -65,10 +65,6 @@ impl<'a> Project<'a> {
 
         !self.view.is_avoided(node) && scheduler::groups::has_room(self.view, &whole, node)
     }
-}
-
-fn stack_of(spec: &ServiceSpec) -> Option<&str> {
-    spec.annotations.labels.get(STACK_LABEL).map(String::as_str)
 }
 
 /// Returns the groups of a stack. Their indexes order them, so that the earlier ones decide.

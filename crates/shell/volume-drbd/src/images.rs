@@ -19,6 +19,7 @@ use types::container::PullOptions;
 use types::id::ReplicationGroupId;
 use wire::swarm::v1::StandbyImage;
 
+use crate::backing;
 use crate::files::Result;
 use crate::follower::Orders;
 
@@ -30,6 +31,9 @@ const RETRY: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(
 
 /// A group grows only while a fifth of the disk stays free, so unused images go earlier.
 const FREE_PERCENT: u64 = 25;
+
+/// Images stay while the groups have room for this many times their size: enough to double twice.
+const ROOM_FACTOR: u64 = 3;
 
 const SPACE_PERIOD: Duration = Duration::from_secs(5);
 
@@ -75,9 +79,16 @@ pub(crate) async fn keep_room(
         sleep(SPACE_PERIOD).await;
 
         // The orders arrive after the list of images, so that is known by then.
-        let may_grow =
-            orders.borrow().values().any(|order| order.spec.grows() && !order.is_obsolete);
-        if may_grow && let Some(engine) = executor.engine() {
+        let growing_bytes: u64 = orders
+            .borrow()
+            .values()
+            .filter(|order| order.spec.grows() && !order.is_obsolete)
+            .map(|order| order.spec.size)
+            .sum();
+        let is_short = growing_bytes > 0
+            && backing::room_bytes(storage).is_ok_and(|room| room < ROOM_FACTOR * growing_bytes);
+
+        if is_short && let Some(engine) = executor.engine() {
             let kept: Vec<_> = wanted.borrow().iter().map(|image| image.name.clone()).collect();
             engine.free_space(storage, FREE_PERCENT, &kept).await;
         }

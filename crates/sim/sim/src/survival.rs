@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 
 use cluster_state::State;
 use control::node_loss::what_if::{Managers, predict};
-use types::naming::STACK_LABEL;
 use types::{Service, ServiceId};
 use wire::swarm::v1 as pb;
 
@@ -117,7 +116,7 @@ impl World {
 }
 
 fn stack_of(service: &Service) -> Option<&str> {
-    service.spec.annotations.labels.get(STACK_LABEL).map(String::as_str)
+    types::members::stack_of(&service.spec)
 }
 
 /// Returns the services of a project other than its jobs, and their login services.
