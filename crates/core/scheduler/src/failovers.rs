@@ -27,7 +27,7 @@ pub enum Obstacle {
     Unfit {
         /// The standby.
         node: NodeId,
-        /// See [`rejects_tasks`].
+        /// What the node lacks.
         reason: String,
     },
 }
@@ -60,8 +60,19 @@ pub fn obstacle(view: &State, group: &ReplicationGroup) -> Option<Obstacle> {
         return Some(Obstacle::UnreplicatedVolume(volume));
     }
 
-    let reason = rejects_tasks(&colocated, standby)?;
+    let reason =
+        rejects_tasks(&colocated, standby).or_else(|| lacks_path(view, &colocated, standby.id))?;
     Some(Obstacle::Unfit { node: standby.id, reason })
+}
+
+/// Names a host path that selects other nodes for one of the tasks. After a failover, that task
+/// would wait even when the primary has returned.
+fn lacks_path(view: &State, colocated: &Group, node: NodeId) -> Option<String> {
+    let lacking = colocated
+        .members()
+        .flat_map(|task| volume_claims::path_nodes(view, task).unwrap_or_default())
+        .find(|path| !path.nodes.contains(&node))?;
+    Some(format!("it lacks the files of host path {}", lacking.volume))
 }
 
 /// Returns a volume that the tasks need, and that only the primary has.

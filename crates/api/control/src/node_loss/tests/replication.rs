@@ -239,3 +239,28 @@ fn no_room_is_kept_on_a_standby_that_cannot_take_over() {
         assert_eq!(world.places("web"), ["n2"], "{phase:?}");
     }
 }
+
+#[test]
+fn a_volume_fails_over_only_to_a_node_that_has_the_host_paths_of_its_tasks() {
+    let mut spec = service("db", &["data"]);
+    let path = "/srv/certificates".to_owned();
+    let mount =
+        Mount { source: path.clone(), target: path.clone(), readonly: true, ..<_>::default() };
+    spec.task.container_mut().unwrap().mounts.push(mount);
+    let mut world = world_with(GroupPhase::Paired, spec);
+
+    let mut successor_if = |holders: &[u128]| {
+        for node in 1..=3 {
+            let stored = world.state.inventories().get(id(node)).unwrap();
+            let mut inventory = types::Inventory::clone(stored);
+            inventory.paths.insert(path.clone(), holders.contains(&node));
+            world.run(Action::Update(inventory.into()));
+        }
+        world.loss_of(1, &managers(&[true; 3])).replicated_volumes.remove(0)
+    };
+
+    let stays = successor_if(&[1]);
+    assert!(stays.successor.is_empty() && stays.reason.contains(&path), "{stays:?}");
+    assert_eq!(successor_if(&[1, 2]).successor, "n2");
+    assert_eq!(successor_if(&[]).successor, "n2");
+}
