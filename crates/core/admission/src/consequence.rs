@@ -87,6 +87,8 @@ pub enum Effect {
     },
     /// A rollback brings back an earlier value of the credential in this variable.
     VariableReturned(String),
+    /// A rollback removes the credential in this variable.
+    VariableRemoved(String),
     /// A rollback brings back the secret with this name.
     SecretReturned(String),
     /// Requests no longer pass a middleware that decides who may reach the tasks.
@@ -111,9 +113,12 @@ impl Effect {
         matches!(self, Self::ImageDowngraded | Self::SnapshotImpossible { .. })
     }
 
-    /// Returns whether a rollback brings back an earlier credential.
+    /// Returns whether a rollback changes a credential.
     pub fn is_about_credential(&self) -> bool {
-        matches!(self, Self::VariableReturned(_) | Self::SecretReturned(_))
+        matches!(
+            self,
+            Self::VariableReturned(_) | Self::VariableRemoved(_) | Self::SecretReturned(_)
+        )
     }
 
     /// Returns whether the application loses something, as opposed to keeping it.
@@ -224,6 +229,7 @@ impl fmt::Display for Effect {
                 write!(f, "port {ports} opens to other machines again on {nodes}")
             }
             Self::VariableReturned(name) => write!(f, "variable {name} gets an earlier value"),
+            Self::VariableRemoved(name) => write!(f, "variable {name} is removed"),
             Self::SecretReturned(name) => write!(f, "the earlier secret {name} returns"),
             Self::LoginRemoved { address, middleware } => {
                 write!(f, "route {address} is no longer protected by {middleware}")

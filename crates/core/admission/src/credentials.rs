@@ -17,7 +17,8 @@ const NAME_PARTS: [&str; 6] = ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "TO
 /// So is a name with a word that ends in one of these, such as `DB_PASS` or `APIKEY`.
 const WORD_ENDINGS: [&str; 8] = ["PASS", "PWD", "PW", "KEY", "KEYS", "SALT", "DSN", "AUTH"];
 
-/// Returns an effect for each credential that the service gets from a rollback and lacks now.
+/// Returns an effect for each credential that the service gets from a rollback and lacks now, and
+/// for each variable with one that it loses. A server may accept everybody without its password.
 pub(super) fn returned(change: &ServiceChange<'_>) -> Vec<Effect> {
     let Some(new) = change.new.and_then(|spec| spec.task.container()) else {
         return Vec::new();
@@ -25,10 +26,15 @@ pub(super) fn returned(change: &ServiceChange<'_>) -> Vec<Effect> {
     let old = change.old.and_then(|spec| spec.task.container());
 
     let current = old.map(variables).unwrap_or_default();
-    let returned_variables = variables(new)
-        .into_iter()
-        .filter(|(name, value)| current.get(name) != Some(value) && is_credential(name, value))
-        .map(|(name, _)| Effect::VariableReturned(name.to_owned()));
+    let restored = variables(new);
+    let returned_variables = restored
+        .iter()
+        .filter(|&(name, value)| current.get(name) != Some(value) && is_credential(name, value))
+        .map(|(name, _)| Effect::VariableReturned((*name).to_owned()));
+    let removed_variables = current
+        .iter()
+        .filter(|&(name, value)| !restored.contains_key(name) && is_credential(name, value))
+        .map(|(name, _)| Effect::VariableRemoved((*name).to_owned()));
 
     let is_current = |secret: &SecretReference| {
         old.is_some_and(|old| old.secrets.iter().any(|other| other.secret_id == secret.secret_id))
@@ -39,7 +45,7 @@ pub(super) fn returned(change: &ServiceChange<'_>) -> Vec<Effect> {
         .filter(|secret| !seed::is_target(target_of(secret)) && !is_current(secret))
         .map(|secret| Effect::SecretReturned(secret.secret_name.clone()));
 
-    returned_variables.chain(returned_secrets).collect()
+    returned_variables.chain(removed_variables).chain(returned_secrets).collect()
 }
 
 /// Gives `restored` the variables and secrets of `current`. Those that only `restored` has stay,
@@ -95,8 +101,9 @@ fn is_credential(name: &str, value: &str) -> bool {
     let is_named_so = NAME_PARTS.iter().any(|part| name.contains(part))
         || words.any(|word| WORD_ENDINGS.iter().any(|ending| word.ends_with(ending)));
 
-    // A variable such as `POSTGRES_PASSWORD_FILE` holds only a path.
-    (is_named_so && !name.ends_with("_FILE")) || has_password_in_url(value)
+    // A variable such as `POSTGRES_PASSWORD_FILE` holds only a path, and `USE_OAUTH` a switch.
+    let is_setting = name.ends_with("_FILE") || ["true", "false"].contains(&value);
+    (is_named_so && !is_setting) || has_password_in_url(value)
 }
 
 fn has_password_in_url(value: &str) -> bool {
@@ -140,13 +147,14 @@ mod tests {
             assert!(!is_credential(name, "x"), "{name}");
         }
 
+        assert!(!is_credential("CACHE_BYPASS", "true"));
         assert!(is_credential("DATABASE_URL", "postgres://shop:x@db/shop"));
         assert!(is_credential("CACHE", "redis://:a/b@cache"));
         assert!(!is_credential("DATABASE_URL", "postgres://shop@db:5432/shop"));
     }
 
     #[test]
-    fn only_a_credential_that_the_service_lacks_now_returns() {
+    fn only_a_credential_that_changes_is_an_effect() {
         let archive = seed::ticket_target("shop_html");
         let current = spec(&["TOKEN=same", "DB_PASS=new", "MODE=new"], &[(2, "key")]);
         let earlier =
@@ -158,6 +166,10 @@ mod tests {
         ];
         assert_eq!(returning(Some(&current), &earlier), expected);
         assert!(returning(Some(&current), &current).is_empty());
+        assert_eq!(
+            returning(Some(&current), &spec(&["TOKEN=same"], &[])),
+            [Effect::VariableRemoved("DB_PASS".to_owned())]
+        );
         assert_eq!(returning(None, &earlier).len(), 3, "a removed service returns with all");
     }
 

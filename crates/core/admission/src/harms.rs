@@ -59,7 +59,7 @@ impl Harms {
         self.0.retain(|harm| !harm.effect.is_about_image());
     }
 
-    /// Returns whether a rollback brings back an earlier credential.
+    /// Returns whether a rollback changes a credential.
     pub fn has_credentials(&self) -> bool {
         self.0.iter().any(|harm| harm.effect.is_about_credential())
     }
@@ -129,6 +129,7 @@ impl Effect {
             | Self::PortsClosed { .. }
             | Self::PortsOpened { .. }
             | Self::VariableReturned(_)
+            | Self::VariableRemoved(_)
             | Self::SecretReturned(_)
             | Self::LoginRemoved { .. } => true,
             // A service that already has the earlier image can still be scaled and restarted.
