@@ -12,7 +12,7 @@ use clap::Args;
 use compose::{Dialect, Host, Project, Pull};
 use deploy::release::Lease;
 use deploy::{Planner, Report, Subject, TakeOver};
-use deploy_plan::{OnHarm, Options, Request};
+use deploy_plan::{Method, OnHarm, Options, Request};
 use rpc::Refusal;
 
 pub(super) use self::unattended::Unattended;
@@ -291,13 +291,16 @@ impl Deploy<'_> {
 
         let wait = args.wait();
         let subject = Subject::of(planned.plan());
+        let is_release = planned.plan().method == Method::Release;
         let change = Box::pin(async {
             match &take_over {
                 Some(take_over) => take_over.run(planned, &wait).await,
                 None => planned.apply(client, &wait).await,
             }
         });
-        let change = Box::pin(transfer.around(change));
+        let change = Box::pin(async {
+            if is_release { transfer.around(change).await } else { transfer.before(change).await }
+        });
         let given = args.members.give(client, Scope::Stack, &name).await?;
         let result = Box::pin(report.follow(client, subject, &wait, change)).await;
         given.end(client, wait.detach, result).await

@@ -82,9 +82,7 @@ impl<'a> Transfer<'a> {
             return change.await;
         }
 
-        // The services of a stack without releases are recorded as its first one.
-        let releases = release::list(self.client, &self.stack).await?;
-        let number = releases.first().map_or(1, |newest| newest.number) + 1;
+        let number = self.next_release().await?;
         let mut records = Vec::new();
         let mut early_undo = None;
         let result = match Box::pin(self.write(Some(number), &mut records)).await {
@@ -117,6 +115,24 @@ impl<'a> Transfer<'a> {
             out::note("hint: `swarmctl compose rollback` restores them");
         }
         result
+    }
+
+    /// Like [`Self::around`], for a deploy that is not a release, and so stays as it has failed.
+    pub(in crate::compose) async fn before<T>(
+        &self,
+        change: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        if !self.batches.is_empty() {
+            let number = self.next_release().await?;
+            Box::pin(self.write(Some(number), &mut Vec::new())).await?;
+        }
+        change.await
+    }
+
+    /// The services of a stack without releases are recorded as its first one.
+    async fn next_release(&self) -> Result<u64> {
+        let releases = release::list(self.client, &self.stack).await?;
+        Ok(releases.first().map_or(1, |newest| newest.number) + 1)
     }
 
     /// Writes all batches, unless one of their files has changed since they were compared. With the
