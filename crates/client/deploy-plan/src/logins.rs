@@ -32,9 +32,8 @@ pub(crate) fn label_awaited(stack: &mut compose::Stack, deployed: &BTreeSet<&str
 
 #[cfg(test)]
 mod tests {
-    use compose::{Host, Options, Project, Stack};
-
     use super::*;
+    use crate::tests::stack_of;
 
     /// Returns the label of a site that asks a host, in a deploy that leaves `auth` out.
     fn label(host: &str, deployed: &[&str]) -> Option<String> {
@@ -45,11 +44,7 @@ services:
   auth: {{image: a, profiles: [later]}}
 "
         );
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("compose.yaml"), file).unwrap();
-        let machine = Host::new(dir.path(), []);
-        let project = Project::load(&machine, &Options::default()).unwrap();
-        let mut stack = Stack::of(&project, &machine).unwrap();
+        let mut stack = stack_of(&file);
 
         label_awaited(&mut stack, &deployed.iter().copied().collect());
         let labels = &stack.services[0].spec.annotations.as_ref().unwrap().labels;

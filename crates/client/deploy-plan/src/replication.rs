@@ -140,10 +140,10 @@ pub(crate) fn may_postpone(
 
 #[cfg(test)]
 mod tests {
-    use compose::{Host, Options, Project};
     use wire::swarm::v1::{MirrorStatus, VolumeLocation};
 
     use super::*;
+    use crate::tests::stack_of;
 
     /// Returns the notes and the resulting request, for a volume with this key and this stage.
     fn deploy(key: &str, stage: Option<MemberStage>) -> (String, Option<Replication>) {
@@ -151,13 +151,8 @@ mod tests {
     }
 
     fn stack_with(key: &str) -> Stack {
-        let dir = tempfile::tempdir().unwrap();
         let services = "services: {db: {image: a, volumes: ['v:/v']}}";
-        let file = format!("name: shop\n{services}\nvolumes: {{v: {{{key}}}}}");
-        std::fs::write(dir.path().join("compose.yaml"), file).unwrap();
-        let host = Host::new(dir.path(), []);
-        let project = Project::load(&host, &Options::default()).unwrap();
-        Stack::of(&project, &host).unwrap()
+        stack_of(&format!("name: shop\n{services}\nvolumes: {{v: {{{key}}}}}"))
     }
 
     /// Like [`deploy`], for a service that was deployed with the key `before`.

@@ -12,6 +12,18 @@ mod world;
 use std::path::Path;
 use std::{env, fs, thread};
 
+use compose::{Host, Options, Project, Stack};
+
+/// Reads a project that consists of one file.
+pub(crate) fn stack_of(file: &str) -> Stack {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("compose.yaml"), file).unwrap();
+
+    let host = Host::new(dir.path(), []);
+    let project = Project::load(&host, &Options::default()).unwrap();
+    Stack::of(&project, &host).unwrap()
+}
+
 /// Runs the scripts of a file. Returns where their output first differs from the recorded one.
 fn check(path: &Path) -> Option<String> {
     let recorded = fs::read_to_string(path).unwrap();
