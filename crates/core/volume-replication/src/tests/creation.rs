@@ -87,11 +87,11 @@ fn a_creation_is_given_up_if_a_node_is_lost_or_a_copy_is_spoiled() {
 #[test]
 fn a_reason_that_several_nodes_share_is_stated_once() {
     let (mut world, _) = converting();
-    for node in [2, 3] {
+    for node in [1, 3] {
         world.edit_node(node, |node| node.spec.availability = Availability::Drain);
     }
 
-    assert_has(&obstacle(&world), "(nodes n2, n3: its availability is drain)");
+    assert_has(&obstacle(&world), "(nodes n1, n3: its availability is drain)");
 }
 
 #[test]
