@@ -265,7 +265,7 @@ pub(super) fn short_amount(
     let has_counterpart = !b.field.value["deploy"]["resources"][section][which.1].is_null();
     if has_counterpart && !b.context.is_compose() {
         b.added_keys.retain(|key| *key != value.key());
-        b.context.ignore(value.path.clone());
+        b.context.warn(value, format!("deploy.resources.{section}.{} takes precedence", which.1));
         return Ok(());
     }
     amount(b, which, value)

@@ -122,6 +122,7 @@ pub(super) fn convert(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()
 }
 
 fn attach(builder: &mut Builder<'_>, target: &str) {
+    builder.flag("network", target);
     builder.networks.push(NetworkAttachmentConfig { target: target.to_owned(), ..<_>::default() });
 }
 

@@ -168,6 +168,12 @@ fn prints_equivalent_commands() {
 }
 
 #[test]
+fn the_command_of_a_service_without_a_network_says_so() {
+    let stack = stack(&["services: {web: {image: nginx, network_mode: none}}"]).unwrap();
+    assert_eq!(stack.services[0].flags, ["--network=none"]);
+}
+
+#[test]
 fn external_objects_keep_their_names_and_are_not_created() {
     let stack = stack(&[r"
 services:
