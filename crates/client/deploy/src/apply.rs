@@ -73,6 +73,8 @@ impl Deploy {
         self.record_host_paths(client).await?;
 
         let started = Box::pin(self.begin(client, wait)).await?;
+        seeds::store_left_out(client, &self.plan, &self.planner.findings.sources).await;
+
         let number = started.as_ref().map(|release| release.number);
         if let Some(started) = started {
             release::follow_plan(client, started, &self.plan, wait).await?;
@@ -185,7 +187,7 @@ impl Deploy {
                 created.files.insert((file.kind, file.name.clone()), id);
             }
         }
-        seeds::store_baselines(client, &self.plan, &findings.sources).await;
+        seeds::store_baselines(client, &self.plan).await;
 
         self.created = Some(created.clone());
         Ok(created)

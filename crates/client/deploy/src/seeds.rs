@@ -26,20 +26,24 @@ fn unreadable(seed: &Seed, why: impl std::fmt::Display) -> CliError {
     from_planner(deploy_plan::unreadable(seed, why))
 }
 
-/// Records what the new volumes begin with, and the `edits` that the user leaves out. Without these
-/// records, commands only ask more often, so a failure does not stop the deploy.
-pub(crate) async fn store_baselines(
-    client: &Client,
-    plan: &Plan,
-    edits: &BTreeMap<String, Baseline>,
-) {
+/// Records what the new volumes begin with. Without that record, commands only ask more often, so a
+/// failure does not stop the deploy.
+pub(crate) async fn store_baselines(client: &Client, plan: &Plan) {
     let stack = &plan.stack.name;
     for seed in plan.sources.copied.iter().filter(|seed| seed.directory().is_some()) {
         if let Ok(baseline) = Baseline::of_source(seed) {
             let _best_effort = baseline.store(client, stack, &seed.volume).await;
         }
     }
+}
 
+/// Records the `edits` that the user leaves out, so that the next deploy does not ask again.
+pub(crate) async fn store_left_out(
+    client: &Client,
+    plan: &Plan,
+    edits: &BTreeMap<String, Baseline>,
+) {
+    let stack = &plan.stack.name;
     for Seed { volume, .. } in &plan.sources.left_out {
         if let Some(edited) = edits.get(volume) {
             let _best_effort = edited.leave_out(client, stack, volume).await;
