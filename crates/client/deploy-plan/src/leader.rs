@@ -11,6 +11,12 @@ use crate::{Cluster, File, Notes, Result};
 
 const HINT_PREFIX: &str = "\nhint: ";
 
+/// How many services a message names. The leader limits its messages, so the rest is not counted.
+const NAMES_MAX: usize = 8;
+
+/// How many services may repeat a warning, before it is stated once for all of them.
+const REPEATS_MAX: usize = 3;
+
 /// Fails if the leader refuses a change. Its harms are shown when the user is asked.
 pub(crate) fn ask(
     draft: &Draft<'_>,
@@ -19,7 +25,8 @@ pub(crate) fn ask(
     notes: &mut Notes,
 ) -> Result<CheckChangesResponse> {
     let answer = cluster.check(changes(draft, specs)?)?;
-    for warning in answer.warnings.iter().filter(|warning| !answer.harms.contains(warning)) {
+    let warnings = answer.warnings.iter().filter(|warning| !answer.harms.contains(warning));
+    for warning in group_warnings(warnings.map(String::as_str).collect()) {
         notes.warn(warning);
     }
     if answer.refusals.is_empty() {
@@ -77,38 +84,60 @@ struct Reason<'a> {
     cause: &'a str,
 }
 
-/// States each cause once with all its services, and then each hint once on a line of its own.
-fn join_refusals(refusals: &[String]) -> String {
-    let mut reasons = Vec::<Reason<'_>>::new();
-    let mut hints = Vec::new();
-    for refusal in refusals {
-        let mut parts = refusal.split(HINT_PREFIX);
-        let text = parts.next().unwrap_or_default();
-        let of_service = text.strip_prefix("service ").and_then(|rest| rest.split_once(": "));
-        let (service, cause) = match of_service {
-            Some((service, cause)) if !service.contains(' ') => (Some(service), cause),
-            _ => (None, text),
-        };
+impl Reason<'_> {
+    fn sentence(&self) -> String {
+        let cause = self.cause;
+        match &self.services[..] {
+            [] => cause.to_owned(),
+            [service] => format!("service {service}: {cause}"),
+            many if many.len() > NAMES_MAX => {
+                format!("services {} and others: {cause}", many[..NAMES_MAX].join(", "))
+            }
+            several => format!("services {}: {cause}", several.join(", ")),
+        }
+    }
+}
 
+/// Splits a message of the form `service NAME: CAUSE`.
+fn split(message: &str) -> (Option<&str>, &str) {
+    match message.strip_prefix("service ").and_then(|rest| rest.split_once(": ")) {
+        Some((service, cause)) if !service.contains(' ') => (Some(service), cause),
+        _ => (None, message),
+    }
+}
+
+/// Collects the services of each cause, in the order of the messages.
+fn reasons<'a>(messages: impl Iterator<Item = &'a str>) -> Vec<Reason<'a>> {
+    let mut reasons = Vec::<Reason<'_>>::new();
+    for (service, cause) in messages.map(split) {
         match reasons.iter_mut().find(|reason| reason.cause == cause) {
             Some(reason) => reason.services.extend(service),
             None => reasons.push(Reason { services: Vec::from_iter(service), cause }),
         }
-        for hint in parts {
-            if !hints.contains(&hint) {
-                hints.push(hint);
-            }
+    }
+    reasons
+}
+
+/// States the warnings that many services share once, after the others.
+fn group_warnings(mut warnings: Vec<&str>) -> Vec<String> {
+    let mut shared = reasons(warnings.iter().copied());
+    shared.retain(|reason| reason.services.len() > REPEATS_MAX);
+
+    warnings.retain(|warning| shared.iter().all(|reason| reason.cause != split(warning).1));
+    warnings.into_iter().map(str::to_owned).chain(shared.iter().map(Reason::sentence)).collect()
+}
+
+/// States each cause once with its services, and then each hint once on a line of its own.
+fn join_refusals(refusals: &[String]) -> String {
+    let causes = refusals.iter().filter_map(|refusal| refusal.split(HINT_PREFIX).next());
+    let sentences: Vec<_> = reasons(causes).iter().map(Reason::sentence).collect();
+
+    let mut hints = Vec::new();
+    for hint in refusals.iter().flat_map(|refusal| refusal.split(HINT_PREFIX).skip(1)) {
+        if !hints.contains(&hint) {
+            hints.push(hint);
         }
     }
-
-    let sentences: Vec<_> = reasons
-        .iter()
-        .map(|Reason { services, cause }| match &services[..] {
-            [] => (*cause).to_owned(),
-            [service] => format!("service {service}: {cause}"),
-            several => format!("services {}: {cause}", several.join(", ")),
-        })
-        .collect();
     hints.into_iter().fold(sentences.join("; "), |text, hint| text + HINT_PREFIX + hint)
 }
 
@@ -133,5 +162,19 @@ mod tests {
             "services a, b: no target; network n: no subnet; service c: no port; service d and \
              service e: no port\nhint: add it"
         );
+    }
+
+    #[test]
+    fn a_warning_of_many_services_is_stated_once() {
+        let grouped = |count: usize| {
+            let mut warnings: Vec<_> = (0..count).map(|n| format!("service {n}: waits")).collect();
+            warnings.push("service a: is slow".to_owned());
+            group_warnings(warnings.iter().map(String::as_str).collect())
+        };
+
+        assert_eq!(grouped(3).len(), 4);
+        assert_eq!(grouped(4), ["service a: is slow", "services 0, 1, 2, 3: waits"]);
+        assert_eq!(grouped(8)[1], "services 0, 1, 2, 3, 4, 5, 6, 7: waits");
+        assert_eq!(grouped(9)[1], "services 0, 1, 2, 3, 4, 5, 6, 7 and others: waits");
     }
 }
