@@ -42,7 +42,7 @@ pub(crate) fn steps(draft: &Draft<'_>, cluster: &dyn Cluster) -> Result<Vec<Step
         let dependencies =
             declared.chain(sequence::predecessors(stack, existing, service)).collect();
 
-        // Without the label, the tasks are not replaced. Their nodes pass the data on when they are.
+        // Without the label, the tasks stay. Their nodes pass the data on when they are replaced.
         let unnamed = if has_label(&spec) { draft.unnamed.get(name).cloned() } else { None };
         steps.push(Step {
             name: name.clone(),

@@ -200,7 +200,7 @@ pub struct Archive {
     pub id: String,
     /// The name of its ticket.
     pub name: String,
-    /// Whether it gives a private file another owner than the source does.
+    /// Whether it gives a private file a different owner from the source.
     pub has_other_owner: bool,
     /// What the leader says about the copies of the archive.
     pub warning: Option<String>,

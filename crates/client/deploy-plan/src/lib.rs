@@ -5,7 +5,7 @@
 //! [`Facts`] that it needs, and returns its messages as [`Notes`].
 //!
 //! The planner cannot tell a dry run from a deploy. The crate `deploy` answers its questions, and
-//! then prints or executes the plan. Start reading at `planner.rs`, which has the sequence of steps.
+//! then prints or executes the plan. `planner.rs` has the sequence of steps.
 
 mod actions;
 mod added_keys;

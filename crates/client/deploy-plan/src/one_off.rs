@@ -155,9 +155,9 @@ fn refuse_second_writer(draft: &Draft<'_>, job: &ServiceSpec, cluster: &dyn Clus
             let writes = user_mounts.any(|mount| mount.source == *source && !mount.readonly);
             if writes && cluster.tasks(&user, Detail::Summary)?.iter().any(is_wanted) {
                 return Err(Error::Refused(format!(
-                    "volume {source} is exclusive, and service {name} writes to it\nhint: stop that \
-                     service first, run the command in it with exec, or mount the volume read-only \
-                     with --volume NAME:PATH:ro"
+                    "volume {source} is exclusive, and service {name} writes to it\nhint: stop \
+                     that service first, run the command in it with exec, or mount the volume \
+                     read-only with --volume NAME:PATH:ro"
                 )));
             }
         }

@@ -1,8 +1,8 @@
 //! Lets a stack take the place of a project that Docker Compose runs on a node.
 //!
 //! Each service gets the image that its container runs. A deploy would resolve the tag of a new
-//! service. That tag may have moved since Docker Compose created the container, and a newer database
-//! would convert its files before any backup exists.
+//! service. That tag may have moved since Docker Compose created the container, and a newer
+//! database would convert its files before any backup exists.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

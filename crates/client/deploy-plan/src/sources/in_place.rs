@@ -19,7 +19,8 @@ pub(crate) fn bind(stack: &mut Stack, volume: &str, path: &str) -> Result<()> {
     if replication::requested(stack).get(volume).is_some_and(|wanted| wanted.is_on()) {
         return Err(Error::Refused(format!(
             "x-replicated cannot cover the host path {path}, which a take-over has left in \
-             place\nhint: copy the data into a named volume, or set x-replicated: false on its mount"
+             place\nhint: copy the data into a named volume, or set x-replicated: false on its \
+             mount"
         )));
     }
 

@@ -2,7 +2,8 @@
 //!
 //! | Flag | Meaning |
 //! |---|---|
-//! | `--accept`, `--prune`, `--force`, `--login`, `--pull=WHEN`, `--name=NAME`, `--no-deps` | as in `swarmctl` |
+//! | `--accept`, `--prune`, `--force`, `--login`, `--no-deps` | as in `swarmctl` |
+//! | `--pull=WHEN`, `--name=NAME` | likewise |
 //! | `--dry-run` | only plans |
 //! | `--check` | only checks, as before a build |
 //! | `--offline` | plans without the cluster |
