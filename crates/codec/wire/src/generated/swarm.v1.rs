@@ -3983,6 +3983,9 @@ pub struct StatusResponse {
     /// Why the level is not the newest that the answering manager knows; empty where it is.
     #[prost(string, tag = "16")]
     pub feature_level_waits_for: ::prost::alloc::string::String,
+    /// Always PIN. `swarmctl` 0.7.0 would say that tasks do not wait for their volumes otherwise.
+    #[prost(enumeration = "VolumePolicy", tag = "30")]
+    pub volume_policy: i32,
     /// Names of the nodes that are not down and whose engine's disk is almost full.
     #[prost(string, repeated, tag = "50")]
     pub nodes_with_full_disk: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,

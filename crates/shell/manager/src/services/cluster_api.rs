@@ -282,6 +282,7 @@ impl rpc::v1::cluster_server::Cluster for ClusterApi {
             remove_down_nodes_after_secs: control::node::down_nodes::limit(&state)
                 .map_or(0, |limit| limit.as_secs()),
             keep_removed_secs: state.keep_removed().as_secs(),
+            volume_policy: crate::previous::VOLUME_POLICY.into(),
             network_mounts: control::volume::network_mounts(&state),
             impaired_nodes: control::impairment::nodes(&state),
             nodes_with_full_disk: control::volume::nodes_with_full_disk(&state),
