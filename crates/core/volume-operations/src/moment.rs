@@ -39,19 +39,33 @@ pub(crate) fn written_together(
         if let Some(project) = stack_of(&task.service_spec)
             && !is_member(&task.service_spec)
         {
-            // The node may lack the room to copy a whole project, so a retry takes less.
+            // The whole project may have been too much, so a retry takes less.
             let working = written.iter().filter(|subject| !has_failed(view, subject));
             projects.entry(project).or_default().extend(working.cloned());
         }
         links.push(written);
     }
-    links.extend(projects.into_values());
+    links.extend(projects.into_values().filter(|volumes| fit_together(view, node, volumes)));
 
     let mut group = BTreeSet::from([first.clone()]);
     while let Some(index) = links.iter().position(|link| !link.is_disjoint(&group)) {
         group.extend(links.swap_remove(index));
     }
     group
+}
+
+/// Returns whether a node has room for copies of all these volumes at once, as far as their last
+/// backups tell.
+fn fit_together(view: &State, node: NodeId, volumes: &BTreeSet<Subject>) -> bool {
+    let last_size = |(volume, slot): &Subject| {
+        let operations = view.operations().iter().filter(|it| snapshot_trigger(it).is_some());
+        let backups = operations.filter(|it| (&it.volume, it.slot) == (volume, *slot));
+        backups.flat_map(|it| &it.outcome.snapshots).map(|snapshot| snapshot.bytes).max()
+    };
+
+    let needed = volumes.iter().filter_map(last_size).fold(0, u64::saturating_add);
+    let room = view.nodes().get(node).and_then(|node| node.conditions().room_for_copies());
+    room.is_none_or(|room| needed <= room)
 }
 
 /// Returns whether the last backup of a volume has failed. A success removes that record.

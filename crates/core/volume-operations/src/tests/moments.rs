@@ -128,3 +128,26 @@ fn the_volumes_of_a_project_on_one_node_share_a_pause_until_that_fails() {
     world.wait(24 * HOUR - crate::due::RETRY_PAUSE);
     assert_eq!(world.captured_with("rows"), ["rows", "uploads"]);
 }
+
+#[test]
+fn the_volumes_of_a_project_take_turns_if_their_copies_would_not_fit_together() {
+    for (room, expected) in [("2048", 2), ("1024", 1)] {
+        let mut world = World::with(vec![named("alone", &DAILY)]);
+        world.edit_node(2, |node| {
+            let engine =
+                &mut std::sync::Arc::make_mut(node.description.get_or_insert_default()).engine;
+            types::EngineLabel::RoomForCopies.set(&mut engine.labels, room);
+        });
+        world.add_writer("rows", "shop");
+        world.add_writer("uploads", "shop");
+
+        let done: Vec<_> = world.state.operations().iter().cloned().collect();
+        for operation in &done {
+            let snapshot = types::backup::Snapshot { bytes: 600, ..Default::default() };
+            world.edit(operation, |operation| operation.outcome.snapshots = vec![snapshot]);
+        }
+
+        world.wait(3 * HOUR);
+        assert_eq!(world.captured_with("rows").len(), expected);
+    }
+}
