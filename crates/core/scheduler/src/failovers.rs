@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use cluster_state::{Change, State};
 use types::replication::{CopyReport, GroupPhase, MemberStage, ReplicationGroup};
 use types::{Availability, Node, NodeId, ServiceMode, Task};
-use volume_claims::{FIRST_COPY, Group};
+use volume_claims::{FIRST_COPY, Group, VolumeConflict};
 
 use crate::index::{NodeIndex, NodePos};
 use crate::preempt::nominated_load;
@@ -67,12 +67,20 @@ pub fn obstacle(view: &State, group: &ReplicationGroup) -> Option<Obstacle> {
 
 /// Names a host path that selects other nodes for one of the tasks. After a failover, that task
 /// would wait even when the primary has returned.
-fn lacks_path(view: &State, colocated: &Group, node: NodeId) -> Option<String> {
+pub fn lacks_path(view: &State, colocated: &Group, node: NodeId) -> Option<String> {
     let lacking = colocated
         .members()
         .flat_map(|task| volume_claims::path_nodes(view, task).unwrap_or_default())
         .find(|path| !path.nodes.contains(&node))?;
     Some(format!("it lacks the files of host path {}", lacking.volume))
+}
+
+/// Whether a node has yet to say if it has a host path of the tasks.
+pub fn awaits_paths(view: &State, colocated: &Group) -> bool {
+    colocated.members().any(|task| {
+        let nodes = volume_claims::path_nodes(view, task);
+        matches!(nodes, Err(VolumeConflict::UnknownPath { node: Some(_), .. }))
+    })
 }
 
 /// Returns a volume that the tasks need, and that only the primary has.
@@ -143,12 +151,19 @@ fn arrivals(view: &State, group: &ReplicationGroup) -> Option<(NodeId, Vec<Task>
         return None;
     }
 
-    // A task whose own volumes are mounted is placed now, and must not find its room taken.
+    // A task whose own volumes are mounted is placed now, and must not find its room taken. One
+    // without such volumes may have its room already.
+    let is_placed = |task: &Task| {
+        view.tasks().on_node(spec.primary).any(|placed| {
+            placed.is_runnable() && (placed.service_id, placed.slot) == (task.service_id, task.slot)
+        })
+    };
     let mut tasks = colocated_with(view, group).tasks;
     tasks.retain(|task| {
         let mut volumes = volume_claims::uses(view, task);
         volumes.retain(|used| spec.volumes.contains_key(&used.volume));
-        volumes.is_empty() || volumes.iter().any(|used| !is_mounted(&used.volume))
+        (volumes.is_empty() && !is_placed(task))
+            || volumes.iter().any(|used| !is_mounted(&used.volume))
     });
     Some((spec.primary, tasks))
 }

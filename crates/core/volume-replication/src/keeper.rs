@@ -8,9 +8,11 @@
 use std::time::Duration;
 
 use cluster_state::{Action, Change, Key, Plan, State, Step};
+use scheduler::failovers::awaits_paths;
 use types::id::ReplicationGroupId;
 use types::replication::{GroupPhase, ReplicationGroup};
 use types::{Entropy, Timestamp};
+use volume_claims::Group;
 
 use crate::creation::{self, Join, Target};
 use crate::demand::{self, Demands, has_demand};
@@ -140,7 +142,12 @@ fn adopt_or_assign(
     });
     for (name, _) in waiting {
         match creation::choose_target(view, demands, name) {
-            Ok(Join { target: Target::New { index, plan }, volumes }) => {
+            Ok(Join { target: Target::New { index, plan }, volumes })
+                if !awaits_paths(
+                    view,
+                    &Group::around_all(view, volumes.keys().map(String::as_str)),
+                ) =>
+            {
                 let spec = creation::first_spec(index, plan, volumes);
                 let mut group =
                     creation::new_group(ReplicationGroupId::random(entropy), spec, now, entropy);

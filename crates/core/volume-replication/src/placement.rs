@@ -106,8 +106,8 @@ pub(crate) fn rejects_copy(
     None
 }
 
-/// Returns the best node for a new copy: that with the architecture of the primary, then with the
-/// fewest copies, and then the fewest tasks. `excluded` ends with the primary, if there is one.
+/// Returns the best node for a new copy: that with the tasks' host paths, the architecture of the
+/// primary, the fewest copies, and the fewest tasks. `excluded` ends with the primary, if there is one.
 ///
 /// # Errors
 /// With the reasons of some nodes, if none of them fits.
@@ -127,7 +127,8 @@ pub(crate) fn choose_node(
         let tasks = view.tasks().on_node(node.id).filter(|task| task.is_runnable());
         // Nodes that take no tasks come last, so that a refusal names the others.
         let changes_architecture = architecture.is_some() && node.architecture() != architecture;
-        (!node.accepts_tasks(), changes_architecture, copies.count(), tasks.count())
+        let lacks_path = failovers::lacks_path(view, colocated, node.id).is_some();
+        (!node.accepts_tasks(), lacks_path, changes_architecture, copies.count(), tasks.count())
     });
 
     let has_database = colocated.tasks.iter().any(|task| is_database(&task.service_spec));
@@ -188,6 +189,7 @@ pub(crate) fn choose_pair_for(
         view.nodes().get(id).is_some_and(|node| {
             rejects_copy(view, colocated, node, need).is_none()
                 && need.other_architecture(view, id).is_none()
+                && failovers::lacks_path(view, colocated, id).is_none()
                 && project.fits_on(node)
         })
     };

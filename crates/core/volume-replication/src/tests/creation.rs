@@ -227,3 +227,29 @@ fn a_keeper_that_has_found_no_nodes_notices_a_report() {
 
     assert_eq!(keeper.plan(&world.state, world.now, &mut world.entropy).steps.len(), 1);
 }
+
+#[test]
+fn a_new_group_waits_to_learn_which_nodes_have_the_host_paths_of_its_tasks() {
+    let path = "/srv/certificates".to_owned();
+    let mut world = three_nodes();
+    for node in 1..=3 {
+        world.edit_node(node, |node| {
+            let description = Arc::make_mut(node.description.get_or_insert_default());
+            description.engine.plugins.push(types::Capability::PathReports);
+        });
+    }
+
+    let files =
+        Mount { source: path.clone(), target: path.clone(), readonly: true, ..<_>::default() };
+    world.deploy(database("1G").with_mount(files));
+    world.add_task("db", 1, None, TaskState::Pending);
+    for node in 1..=3 {
+        settle(&mut world);
+        assert!(world.state.replication_groups().is_empty());
+        world.edit_inventory(node, |found| found.paths = [(path.clone(), node != 1)].into());
+    }
+
+    settle(&mut world);
+    let spec = &group(&world).spec;
+    assert_eq!((spec.primary, spec.standby), (node_id(2), Some(node_id(3))));
+}
