@@ -7,6 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::vec;
 
 use access::variables;
 use cluster_state::{Record, State};
@@ -64,22 +65,56 @@ impl<'a> Places<'a> {
         self.is_live(branch) || self.reserved.contains(branch)
     }
 
-    fn has_free(&self) -> bool {
-        self.live.union(&self.reserved).count() < PREVIEWS_MAX
+    fn count_free(&self) -> usize {
+        PREVIEWS_MAX.saturating_sub(self.live.union(&self.reserved).count())
     }
 
-    /// Returns the branch that would lose its place to another.
-    fn victim_of(&self, newcomer: &Branch) -> Option<&'a String> {
-        if !newcomer.pushed_at.is_set() {
-            return None;
-        }
-
-        let unmoved = self.source.progress.queue.branches.iter().filter(|(name, branch)| {
+    /// Returns the branches that lose their places to pushed ones, in that order.
+    fn displaceable(&self) -> Vec<&'a String> {
+        let mut unmoved: Vec<_> = self.source.progress.queue.branches.iter().collect();
+        unmoved.retain(|(name, branch)| {
             !branch.pushed_at.is_set()
                 && self.is_held_by(name)
                 && !self.foreign.contains(name.as_str())
         });
-        unmoved.min_by_key(|(_, branch)| branch.committed_at).map(|(name, _)| name)
+        unmoved.sort_by_key(|(_, branch)| branch.committed_at);
+        unmoved.into_iter().map(|(name, _)| name).collect()
+    }
+}
+
+/// How a branch gets its place.
+enum Seat<'a> {
+    /// It holds one, or one is free.
+    Open,
+    /// The preview of this branch is removed first.
+    Displacing(&'a String),
+}
+
+/// Hands out each place once, to branches that ask for one in the order of the queue.
+struct Seating<'a, 'p> {
+    places: &'p Places<'a>,
+    free: usize,
+    displaceable: vec::IntoIter<&'a String>,
+}
+
+impl<'a, 'p> Seating<'a, 'p> {
+    fn of(places: &'p Places<'a>) -> Self {
+        Self { places, free: places.count_free(), displaceable: places.displaceable().into_iter() }
+    }
+
+    fn seat(&mut self, name: &str, branch: &Branch) -> Option<Seat<'a>> {
+        if self.places.is_held_by(name) {
+            return Some(Seat::Open);
+        }
+        if self.free > 0 {
+            self.free -= 1;
+            return Some(Seat::Open);
+        }
+        if branch.pushed_at.is_set() {
+            self.displaceable.next().map(Seat::Displacing)
+        } else {
+            None
+        }
     }
 }
 
@@ -147,13 +182,16 @@ pub(super) fn next_job(
     });
     due.sort_by_key(|(_, branch)| Reverse(recency(branch)));
 
+    let mut seating = Seating::of(&places);
     due.into_iter().find_map(|(name, branch)| {
-        if places.is_held_by(name) || places.has_free() {
-            let target = Target::Preview(name.clone());
-            return Some(Job { target, commit: branch.commit.clone() });
-        }
-        let victim = places.victim_of(branch)?;
-        Some(Job { target: Target::Removal(victim.clone()), commit: String::new() })
+        Some(match seating.seat(name, branch)? {
+            Seat::Open => {
+                Job { target: Target::Preview(name.clone()), commit: branch.commit.clone() }
+            }
+            Seat::Displacing(other) => {
+                Job { target: Target::Removal(other.clone()), commit: String::new() }
+            }
+        })
     })
 }
 
@@ -203,8 +241,9 @@ pub(super) fn statuses(state: &State, source: &GitSource) -> Vec<pb::GitBranchSt
     let mut branches: Vec<_> = source.progress.queue.branches.iter().collect();
     branches.sort_by_key(|(_, branch)| Reverse(recency(branch)));
 
+    let mut seating = Seating::of(&places);
     let describe = |(name, branch): (&String, &Branch)| {
-        let status = status_of(state, &places, name, branch);
+        let status = status_of(state, &mut seating, name, branch);
         pb::GitBranchStatus {
             branch: name.clone(),
             commit: branch.commit.clone(),
@@ -215,11 +254,14 @@ pub(super) fn statuses(state: &State, source: &GitSource) -> Vec<pb::GitBranchSt
     branches.into_iter().map(describe).collect()
 }
 
-fn status_of(state: &State, places: &Places<'_>, name: &str, branch: &Branch) -> BranchState {
-    let has_place = || {
-        state.preview_grant(places.source.name()).is_some()
-            && (places.is_held_by(name) || places.has_free() || places.victim_of(branch).is_some())
-    };
+fn status_of(
+    state: &State,
+    seating: &mut Seating<'_, '_>,
+    name: &str,
+    branch: &Branch,
+) -> BranchState {
+    let places = seating.places;
+    let has_grant = state.preview_grant(places.source.name()).is_some();
 
     match places.source.progress.previews.get(name) {
         Some(attempt) if attempt.commit.is_empty() => BranchState::Removing,
@@ -229,7 +271,7 @@ fn status_of(state: &State, places: &Places<'_>, name: &str, branch: &Branch) ->
             state => BranchState::Tried(state),
         },
         _ if is_too_old(places, name, branch) => BranchState::TooOld,
-        _ if has_place() => BranchState::Starting,
+        _ if has_grant && seating.seat(name, branch).is_some() => BranchState::Starting,
         _ => BranchState::Queued,
     }
 }

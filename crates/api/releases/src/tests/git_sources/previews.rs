@@ -196,6 +196,30 @@ fn a_push_displaces_only_a_branch_that_has_not_moved_since_the_pattern_was_set()
 }
 
 #[test]
+fn the_status_gives_each_place_to_one_branch() {
+    let mut team = Team::new();
+    let names = ["1", "2", "3", "4", "5", "6", "7"];
+    for (name, minutes) in names.into_iter().zip((1..=7).rev()) {
+        team.push_dated(name, MINUTE * minutes);
+    }
+    team.next_job().unwrap();
+    let statuses = names.map(|name| team.status(name));
+    assert_eq!(statuses[..2], ["queued"; 2]);
+    assert_eq!(statuses[2..], ["starting"; 5]);
+
+    // Six pushes can displace only the five branches that were never pushed.
+    team.work();
+    let names = ["a", "b", "c", "d", "e", "f"];
+    for name in names {
+        team.push(name);
+        team.next_job().unwrap();
+    }
+    let statuses = names.map(|name| team.status(name));
+    assert_eq!(statuses[0], "queued");
+    assert_eq!(statuses[1..], ["starting"; 5]);
+}
+
+#[test]
 fn the_previews_of_people_take_places_and_are_never_displaced() {
     let mut team = Team::new();
     for name in ["1", "2", "3", "4", "feature/by-hand"] {
