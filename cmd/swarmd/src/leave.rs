@@ -45,6 +45,11 @@ pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
             "its copy of the replicated volumes {volumes} remains in the ext4 image {file}"
         ));
     }
+    for spare in &left.spares {
+        print_line(format_args!(
+            "the data of a removed volume remains; delete it with `docker volume rm {spare}`"
+        ));
+    }
     if left.had_log {
         print_line("its replicated log was deleted, with the cluster's keys and secrets in it");
     }

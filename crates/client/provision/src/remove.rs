@@ -5,6 +5,7 @@ use std::time::Duration;
 use docker_cli::parse::scalar;
 use manager_client::client::{Client, call};
 use manager_client::error::{CliError, Result};
+use manager_client::inner_volumes::list_volumes;
 use manager_client::resolve::Named;
 use manager_client::wait::WaitArgs;
 use manager_client::wait::removal::{self, Tasks};
@@ -12,7 +13,7 @@ use manager_client::{list, out, removed_manager, replication};
 use wire::api::node_spec::Availability;
 use wire::api::{Node, NodeRole, NodeSpec, RemoveNodeRequest, node_status};
 use wire::swarm::v1::volume_location::Status;
-use wire::swarm::v1::{ListLocalVolumesRequest, LocalVolume, VolumeLocation};
+use wire::swarm::v1::{ListRemovedVolumesRequest, LocalVolume, VolumeLocation};
 
 use crate::apply::Machine;
 use crate::config::Config;
@@ -61,6 +62,7 @@ pub(crate) async fn remove_all(client: Client, nodes: &[Node], args: &RmArgs) ->
     let mut machines = Vec::new();
     for node in nodes {
         check_volumes(&client, node, &ids, args).await?;
+        name_removed_volumes(&client, node).await?;
         check_replication(&client, node, Duration::ZERO, args).await?;
         machines.push(reach(&config, node, args.force).await?);
     }
@@ -259,6 +261,24 @@ async fn check_replication(
     wait_until_free(client, node, blocks_removal, limit, words).await
 }
 
+/// Warns of the removed volumes whose data a node keeps. They cannot come back without it.
+async fn name_removed_volumes(client: &Client, node: &Node) -> Result<()> {
+    let mut volumes = client.volumes();
+    let opened = volumes.list_removed(ListRemovedVolumesRequest {});
+    let removed = call("list removed volumes", list::collect(opened)).await?;
+
+    for volume in removed.iter().filter(|volume| volume.node_id == node.id) {
+        out::note(&format!(
+            "warning: the data of the removed volume {} stays on node {}, and cannot be undeleted\n\
+             hint: to delete it, run `docker volume rm {}` on that machine",
+            volume.name,
+            node.name(),
+            volume.spare
+        ));
+    }
+    Ok(())
+}
+
 /// Fails if a volume exists only on this node, or on nodes that leave with it.
 pub(crate) async fn check_volumes(
     client: &Client,
@@ -271,18 +291,9 @@ pub(crate) async fn check_volumes(
         return Ok(());
     }
 
-    let list = async {
-        let request = ListLocalVolumesRequest::default();
-        let mut stream = client.volumes().list(request).await?.into_inner();
-        let mut names = Vec::new();
-        while let Some(volume) = stream.message().await? {
-            if is_only_copy(&volume, &node.id, leaving) {
-                names.push(volume.name);
-            }
-        }
-        Ok(tonic::Response::new(names))
-    };
-    let mut names: Vec<String> = call("list volumes", list).await?;
+    let mut volumes = list_volumes(client).await?;
+    volumes.retain(|volume| is_only_copy(volume, &node.id, leaving));
+    let mut names: Vec<_> = volumes.into_iter().map(|volume| volume.name).collect();
     if names.is_empty() {
         return Ok(());
     }

@@ -34,6 +34,8 @@ pub struct Left {
     pub remains: Option<String>,
     /// The copies of replicated volumes, whose files are kept.
     pub copies: Vec<volume_drbd::StoredCopy>,
+    /// The engine's volumes with the data of removed volumes, which no daemon will delete now.
+    pub spares: Vec<String>,
 }
 
 /// Removes a stopped node from its cluster. A manager must be demoted first, unless `force` is set.
@@ -72,6 +74,7 @@ pub async fn leave(
         Err(why) if force => (0, Some(why)),
         Err(why) => return Err(NodeError::TasksLeft { cluster, why }),
     };
+    let spares = list_spares(executor.as_deref().ok()).await.unwrap_or_default();
     let remains = Box::pin(tear_down(dir.root(), &cluster, executor.ok())).await;
 
     // Tell the managers while the node still has its certificate.
@@ -97,7 +100,14 @@ pub async fn leave(
         tasks_left,
         remains,
         copies,
+        spares,
     })
+}
+
+async fn list_spares(executor: Option<&dyn Executor>) -> Option<Vec<String>> {
+    let volumes = executor?.volumes()?.list().await.ok()?;
+    let names = volumes.into_iter().map(|volume| volume.name);
+    Some(names.filter(|name| types::removal::is_spare(name)).collect())
 }
 
 /// Lists the node's copies of replicated volumes. Without `force`, it must not be their primary.

@@ -60,6 +60,7 @@ pub fn is_expired(state: &State, node: &Node, now: Timestamp) -> bool {
         // A drained or paused node is under maintenance.
         && node.effective_availability() == Availability::Active
         && holds_nothing(state, node.id)
+        && crate::volume::removal::check_node_removal(state, node).is_ok()
 }
 
 /// Removes a node if it is still expired in the draft, and returns whether it is gone. A node with

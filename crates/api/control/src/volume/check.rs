@@ -246,6 +246,7 @@ pub(crate) fn check_node_removal(state: &State, node: &Node) -> Result<()> {
     const NAMED_MAX: usize = 10;
     replication::check_node_removal(state, node)?;
     generations::check_node_removal(state, node.id)?;
+    super::removal::check_node_removal(state, node)?;
 
     let mut names: Vec<_> = state
         .claims()

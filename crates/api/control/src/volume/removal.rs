@@ -342,3 +342,18 @@ fn read_found(state: &State, found: pb::SpareRecord) -> Option<Operation> {
     }
     (is_bounded && is_volume_name(&record.volume)).then_some(record)
 }
+
+/// Refuses to remove a node that keeps the data of a removed volume, which could still come back.
+/// A node that has left cannot return, and has named that data.
+pub(crate) fn check_node_removal(state: &State, node: &types::Node) -> Result<()> {
+    let mut removed = state.removed_volumes();
+    let kept = removed.find(|(record, removal)| record.node == node.id && removal.can_be_undone());
+    let Some((record, _)) = kept.filter(|_| node.status.message != types::message::HAS_LEFT) else {
+        return Ok(());
+    };
+
+    super::refuse(
+        &format!("the node keeps the removed volume {}, which can be undeleted", record.volume),
+        &format!("{}; to give up those of this node, use --force", types::removal::LIST_HINT),
+    )
+}

@@ -71,6 +71,15 @@ fn both_copies_stay_until_the_data_is_saved_also_while_the_group_changes() {
     (0..3).for_each(|_| world.run());
     assert!(world.state.replication_groups().is_empty());
     assert_eq!(removal::list(&world.state).len(), 2);
+
+    // The node with that data is not removed unless it has left.
+    let holder = removal::list(&world.state)[0].node_id.parse().unwrap();
+    let check = |world: &World| {
+        volume::check_node_removal(&world.state, world.state.nodes().get(holder).unwrap())
+    };
+    assert!(check(&world).unwrap_err().to_string().contains("keeps the removed volume"));
+    world.change(holder, |node| node.status.message = types::message::HAS_LEFT.into());
+    check(&world).unwrap();
 }
 
 #[test]
