@@ -112,7 +112,7 @@ pub(crate) fn find_unnamed(
 fn choose_names(
     spec: &ServiceSpec,
     tasks: Vec<InspectedTask>,
-    must_be_kept: bool,
+    joins_set: bool,
 ) -> Result<Vec<UnnamedVolume>> {
     let is_pinned = !decode_declared(spec)?.mode.is_global();
 
@@ -121,6 +121,8 @@ fn choose_names(
         for AnonymousMount { name: anonymous, target } in task.mounts.into_iter().flatten() {
             if let Some(name) = volume_at(spec, task.slot, &target) {
                 let node_id = task.node_id.clone();
+                let is_lasting = !host_path::is_disposable(&target) && !joining::allows_loss(spec);
+                let must_be_kept = joins_set || is_lasting;
                 volumes.push(UnnamedVolume { node_id, anonymous, name, is_pinned, must_be_kept });
             }
         }

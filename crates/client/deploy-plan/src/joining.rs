@@ -15,9 +15,7 @@ use crate::{Error, Result};
 /// Whether the deploy must fail unless it keeps every anonymous volume of the deployed tasks.
 pub(crate) fn must_keep_volumes(deployed: &ServiceSpec, next: &ServiceSpec) -> bool {
     let joins_set = is_member(next) && !is_member(deployed);
-    let allows_loss = setting(next) == Some(AnonymousVolumes::AllowLoss);
-
-    joins_set && wants_label(next) && !allows_loss
+    joins_set && wants_label(next) && !allows_loss(next)
 }
 
 /// Fails unless each anonymous volume of the tasks is known, and has a successor in `spec`.
@@ -61,7 +59,16 @@ pub(crate) fn defer_mark(deployed: &ServiceSpec, spec: &mut ServiceSpec) {
 
 /// The error for a volume that could not be given its name.
 pub fn failed_adoption(service: &str, cause: impl Display) -> Error {
-    refusal(service, &cause.to_string(), "correct this error on the task's node and deploy again")
+    let remedy = "correct this error on the task's node and deploy again";
+    Error::Refused(format!(
+        "service {service} would start without the data in an anonymous volume: {cause}\n{}",
+        hint(remedy)
+    ))
+}
+
+/// Whether the user has said that the data in anonymous volumes may be lost.
+pub(crate) fn allows_loss(spec: &ServiceSpec) -> bool {
+    setting(spec) == Some(AnonymousVolumes::AllowLoss)
 }
 
 fn setting(spec: &ServiceSpec) -> Option<AnonymousVolumes> {
@@ -71,7 +78,14 @@ fn setting(spec: &ServiceSpec) -> Option<AnonymousVolumes> {
 fn refusal(service: &str, cause: &str, remedy: &str) -> Error {
     Error::Refused(format!(
         "service {service} cannot join a set, because it could lose data in an anonymous volume: \
-         {cause}\nhint: to keep that data, {remedy}; if you do not need it, add \
-         {ANONYMOUS_VOLUMES_LABEL}=allow-loss to the service's deploy.labels"
+         {cause}\n{}",
+        hint(remedy)
     ))
+}
+
+fn hint(remedy: &str) -> String {
+    format!(
+        "hint: to keep that data, {remedy}; if you do not need it, add \
+         {ANONYMOUS_VOLUMES_LABEL}=allow-loss to the service's deploy.labels"
+    )
 }
