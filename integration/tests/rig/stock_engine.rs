@@ -339,3 +339,24 @@ fn an_engine_rotates_its_certificate_without_restarting_containers() -> anyhow::
     assert!(running.iter().all(|name| still.contains(name)), "{still:?}");
     Ok(())
 }
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
+fn data_that_an_engine_cannot_keep_is_reported_and_not_replaced_unasked() -> anyhow::Result<()> {
+    let Some(mut cluster) = empty_cluster(2)? else {
+        return Ok(());
+    };
+    cluster.form(1, 0)?;
+    let engine = worker(&cluster, 0, 2)?;
+    create(&cluster, &engine, "db", &["--mount=type=volume,dst=/rows"], "sleep 900")?;
+    let before = cluster.wait_running(0, "db", 1, SOON)?;
+
+    let alerts = cluster.ctl(0, &["alert", "ls"])?;
+    ensure!(alerts.out.contains("volume-not-kept"), "{}", alerts.out);
+    let refusal = cluster.ctl(0, &["service", "update", "--force", "db"])?.refused(1)?;
+    ensure!(refusal.contains("the next task starts without /rows"), "{refusal}");
+    assert_eq!(cluster.wait_running(0, "db", 1, SOON)?[0].id, before[0].id);
+
+    let decline = "--container-label-add=swarm.volume.image=false";
+    cluster.ctl_ok(0, &["service", "update", "--update-monitor=1ms", decline, "db"]).map(drop)
+}

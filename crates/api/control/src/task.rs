@@ -40,7 +40,10 @@ pub fn stranded(state: &State, task: &Task) -> Option<String> {
                 "; the task may still write to {}, and x-exclusive: false allows a failover",
                 mount.target
             ),
-            None => "; no other node can run the task".to_owned(),
+            None => match volume_claims::stock_engines::awaited_data(state, task) {
+                Some(data) => format!(" and holds {}", data.what),
+                None => "; no other node can run the task".to_owned(),
+            },
         },
         (None, Absence::Timed) => {
             format!("; the task is given up after {} seconds", JOB_ABSENCE_MAX.as_secs())

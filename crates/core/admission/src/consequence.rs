@@ -37,6 +37,13 @@ pub enum Effect {
         /// The data that is at this path from now on.
         successor: Option<Data>,
     },
+    /// A task is replaced whose stock engine gives the next one an empty volume.
+    DataDropped {
+        /// A path in the container, or a description of the data.
+        what: String,
+        /// The name of the node.
+        node: String,
+    },
     /// The service keeps data that the wanted spec does not mount.
     MountKept {
         /// The data.
@@ -184,6 +191,11 @@ impl fmt::Display for Effect {
             Self::DataLeft { data, target, successor: None } => {
                 write!(f, "{target} is no longer mounted; its data stays behind in {data}")
             }
+            Self::DataDropped { what, node } => write!(
+                f,
+                "the next task starts without {what}, because the stock Docker Engine of node \
+                 {node} keeps no anonymous volume; copy the files out of the container first"
+            ),
             Self::MountKept { data, target } => write!(f, "{target} keeps its data in {data}"),
             Self::ProtectionEnded(data, protection) => {
                 write!(f, "{data} loses {}", describe(*protection))

@@ -2,11 +2,11 @@
 
 use cluster_state::{Record, State};
 use types::container::{Mount, MountKind};
-use types::{ServiceSpec, image_volume};
+use types::{ServiceSpec, TaskState, image_volume};
 use volume_claims::continuity::{
     holds_data, is_same_data, mount_at, mounts_data, mounts_of, node_path,
 };
-use volume_claims::{ImageData, default_backups};
+use volume_claims::{ImageData, default_backups, stock_engines};
 
 use super::{Data, Effect, Protection, ServiceChange};
 
@@ -26,6 +26,21 @@ pub(super) fn left(before: &State, after: &State, change: &ServiceChange<'_>) ->
     }
 
     effects
+}
+
+/// Returns the data that is lost because the change replaces a task on a stock engine.
+pub(super) fn dropped(before: &State, change: &ServiceChange<'_>) -> Option<Effect> {
+    let (old, new) = change.old.zip(change.new)?;
+    if (old.task == new.task && old.endpoint == new.endpoint) || !image_volume::are_kept(new) {
+        return None;
+    }
+
+    let services = before.services().by_name(change.name);
+    let data = services
+        .flat_map(|service| before.tasks().of_service(service.id))
+        .filter(|task| task.status.state == TaskState::Running)
+        .find_map(|task| stock_engines::data_of(before, task))?;
+    Some(Effect::DataDropped { what: data.what, node: before.node_name(data.node) })
 }
 
 /// Returns the writable mounts that get other data, or whose data no service mounts any more.

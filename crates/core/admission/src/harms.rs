@@ -123,6 +123,7 @@ impl Effect {
     fn is_harm(&self, change: &ServiceChange<'_>) -> bool {
         match self {
             Self::DataLeft { .. }
+            | Self::DataDropped { .. }
             | Self::ProtectionEnded(..)
             | Self::RetentionShortened { .. }
             | Self::SnapshotImpossible { .. }

@@ -84,6 +84,7 @@ pub fn review(before: &State, after: &State, changes: &[ServiceChange<'_>]) -> V
     let mut consequences = Vec::new();
     for change in changes {
         let mut effects = data::left(before, after, change);
+        effects.extend(data::dropped(before, change));
         effects.extend(data::unprotected(after, change));
         effects.extend(data::unprotected_images(before, after, change));
         effects.extend(retention::shortened(before, after, change));

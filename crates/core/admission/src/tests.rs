@@ -151,6 +151,32 @@ fn any_client_can_turn_protection_off_but_a_rollback_cannot() {
 }
 
 #[test]
+fn replacing_a_task_with_an_anonymous_volume_on_a_stock_engine_is_a_harm() {
+    let old = db(volume("", &[]));
+    let mut forced = old.clone();
+    forced.task.force_update += 1;
+    let mut declined = forced.clone();
+    let labels = &mut declined.task.container_mut().unwrap().labels;
+    labels.insert(image_volume::LABEL.to_owned(), false.to_string());
+
+    for (node, new, is_harm) in
+        [(1, &forced, true), (2, &forced, false), (1, &old, false), (1, &declined, false)]
+    {
+        let mut world = test_state::World::with_nodes(2);
+        world.edit_node(1, |node| {
+            let description = std::sync::Arc::make_mut(node.description.get_or_insert_default());
+            description.engine.version = "29.0.0".to_owned();
+        });
+        world.deploy(old.clone());
+        world.add_task("db", 1, Some(test_state::node_id(node)), types::TaskState::Running);
+
+        let changes = [ServiceChange { name: "db", old: Some(&old), wanted: None, new: Some(new) }];
+        let harms = Harms::of(&review(&world.state, &world.state, &changes), &changes);
+        assert_eq!(harms.sentences().concat().contains("stock Docker Engine"), is_harm);
+    }
+}
+
+#[test]
 fn protection_follows_the_data_and_not_the_target() {
     let current = db(volume("data", &PROTECTED));
     let moved = |labels| Mount { target: "/old".to_owned(), ..volume("data", labels) };

@@ -84,7 +84,9 @@ impl ServiceView<'_> {
         if claims.any(|claim| Some(claim.node) != task.node_id) {
             return Absence::Lost;
         }
-        if volume_claims::blocks_successor(self.view, task, &task.service_spec) {
+        if volume_claims::blocks_successor(self.view, task, &task.service_spec)
+            || volume_claims::stock_engines::awaited_data(self.view, task).is_some()
+        {
             return Absence::Bound;
         }
 

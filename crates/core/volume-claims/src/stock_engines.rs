@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 
 use cluster_state::State;
 use types::level::WAITING_TASKS;
-use types::{Node, NodeId, ServiceSpec, Task, host_path, image_volume};
+use types::{Node, NodeId, ServiceMode, ServiceSpec, Task, host_path, image_volume};
 
 use crate::continuity::mounts_of;
 use crate::databases::{data_directories, runs_server};
 use crate::image::{filled_image_volumes, is_mounted};
+use crate::keeper::had_container;
 use crate::upgrades::{image_of, is_same_repository};
 
 fn is_stock_engine(node: &Node) -> bool {
@@ -82,20 +83,37 @@ pub struct DroppedData<'a> {
     pub what: String,
 }
 
-/// Returns one entry for each service that is known to have such data on a stock engine.
+/// Returns the data of a task, if it is known to have some on a stock engine.
+pub fn data_of<'a>(view: &State, task: &'a Task) -> Option<DroppedData<'a>> {
+    let node = view.nodes().get(task.node_id?).filter(|node| is_stock_engine(node))?;
+    if task.service_id.is_none() || !task.is_runnable() {
+        return None;
+    }
+
+    let spec = &task.service_spec;
+    let what = unnamed_data(spec).or_else(|| path_of_image(view, spec))?;
+    Some(DroppedData { service: &spec.annotations.name, node: node.id, what })
+}
+
+/// Returns such data if its task waits for it while the node is down. As with the volumes of an
+/// image, only a single replica does.
+pub fn awaited_data<'a>(view: &State, task: &'a Task) -> Option<DroppedData<'a>> {
+    let service = view.services().get(task.service_id?)?;
+    let is_single = service.spec.mode == (ServiceMode::Replicated { replicas: 1 });
+    if !is_single || view.feature_level() < WAITING_TASKS || !had_container(task) {
+        return None;
+    }
+    data_of(view, task)
+}
+
+/// Returns one entry for each service that is known to have such data.
 pub fn dropped_data(view: &State) -> Vec<DroppedData<'_>> {
     let mut seen = BTreeSet::new();
-    let mut dropped = Vec::new();
-
-    for node in view.nodes().iter().filter(|node| is_stock_engine(node)) {
-        for task in view.tasks().on_node(node.id).filter(|task| task.is_runnable()) {
-            let spec = &task.service_spec;
-            if task.service_id.is_some_and(|id| seen.insert(id))
-                && let Some(what) = unnamed_data(spec).or_else(|| path_of_image(view, spec))
-            {
-                dropped.push(DroppedData { service: &spec.annotations.name, node: node.id, what });
-            }
-        }
-    }
-    dropped
+    view.nodes()
+        .iter()
+        .filter(|node| is_stock_engine(node))
+        .flat_map(|node| view.tasks().on_node(node.id))
+        .filter(|task| task.is_runnable() && seen.insert(task.service_id))
+        .filter_map(|task| data_of(view, task))
+        .collect()
 }

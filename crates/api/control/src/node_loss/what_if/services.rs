@@ -196,6 +196,10 @@ impl Comparison<'_> {
 
     /// Why a task without a pinned volume waits for its node.
     fn explain_bound(&self, task: &Task) -> Verdict {
+        if let Some(data) = volume_claims::stock_engines::awaited_data(self.after, task) {
+            return Verdict::new(Outcome::Waits, format!("{} in an anonymous volume", data.what));
+        }
+
         match fenced_mount(self.after, task) {
             Some(mount) => {
                 let kind = if node_path(mount).is_some() { "path" } else { "volume" };
