@@ -12,6 +12,7 @@ mod edits;
 mod replaced;
 mod restore;
 mod rule;
+mod tracked;
 mod transfer;
 mod volume;
 

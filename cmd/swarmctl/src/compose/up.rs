@@ -268,12 +268,9 @@ struct Deploy<'a> {
 
 impl Deploy<'_> {
     async fn run(self, mut request: Request, images: &mut Images<'_>) -> Result<()> {
-        let Edits { transfer, versions } =
-            Box::pin(Edits::plan(self.client, &request.stack)).await?;
-        request.sends_files = transfer.changes_files();
-
+        let mut edits = plan_edits(self.client, &mut request).await?;
         let mut planner = Planner::new(self.client);
-        planner.note_sources(versions);
+        planner.note_sources(std::mem::take(&mut edits.versions));
         Box::pin(self.make_images(&request, &mut planner, images)).await?;
 
         let Self { client, args, lease, report, take_over } = self;
@@ -283,7 +280,7 @@ impl Deploy<'_> {
         let mut planned = planner.plan(request, images.built.clone()).await?;
         if let Some(unattended) = &args.unattended {
             unattended.check_plan(client, planned.plan()).await?;
-            if transfer.changes_files() {
+            if edits.transfer.changes_files() || !edits.harms.is_empty() {
                 unattended.hold_for_harms(planned.plan())?;
             }
         }
@@ -299,7 +296,18 @@ impl Deploy<'_> {
             }
         });
         let change = Box::pin(async {
-            if is_release { transfer.around(change).await } else { transfer.before(change).await }
+            let number = if is_release {
+                Box::pin(edits.transfer.around(change)).await?
+            } else {
+                Box::pin(edits.transfer.before(change)).await?
+            };
+
+            // The next commit of a Git source is held for what this check would find.
+            if !wait.detach && args.unattended.is_none() {
+                Box::pin(edits.check_late(args.accept)).await?;
+            }
+            Box::pin(edits.record()).await;
+            Ok(number)
         });
         let given = args.members.give(client, Scope::Stack, &name).await?;
         let result = Box::pin(report.follow(client, subject, &wait, change)).await;
@@ -340,6 +348,14 @@ impl Deploy<'_> {
     }
 }
 
+/// Plans what happens to the tracked files of writable directories, and tells the planner.
+async fn plan_edits<'a>(client: &'a Client, request: &mut Request) -> Result<Edits<'a>> {
+    let edits = Box::pin(Edits::plan(client, &request.stack)).await?;
+    request.sends_files = edits.transfer.changes_files();
+    request.differing_files.clone_from(&edits.harms);
+    Ok(edits)
+}
+
 /// Prints what a deploy would change. Without a cluster, a real deploy also ends here, so that an
 /// error in its files is reported first.
 async fn preview(
@@ -373,10 +389,9 @@ async fn preview(
     let mut lines = take_over.as_ref().map_or_default(TakeOver::diff);
     let mut sources = BTreeMap::new();
     if let Some(client) = connected {
-        let Edits { transfer, versions } = Box::pin(Edits::plan(client, &request.stack)).await?;
-        request.sends_files = transfer.changes_files();
-        lines.extend(transfer.diff());
-        sources = versions;
+        let edits = plan_edits(client, &mut request).await?;
+        lines.extend(edits.transfer.diff());
+        sources = edits.versions;
     }
 
     let plan = deploy::preview(client.as_ref(), request, sources).await?;

@@ -186,6 +186,7 @@ fn conclude(mut draft: Draft<'_>, facts: Facts<'_>, notes: &mut Notes) -> Result
     let edits = left_out.map(|seed| format!("your edits of {} are left out", seed.shown));
     plan.harms.of_leader.clone_from(&draft.harms);
     plan.harms.of_client = edits.chain(request.emptied.iter().cloned()).collect();
+    plan.harms.of_client.extend_from_slice(&request.differing_files);
     plan.harms.of_client.extend(added_keys::harms(&draft, &plan.steps));
 
     // A take-over brings the data of the new volumes.

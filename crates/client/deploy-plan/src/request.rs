@@ -18,6 +18,8 @@ pub struct Request {
     pub emptied: Vec<String>,
     /// The images that the command has yet to build or to copy, as the files name them.
     pub unbuilt: BTreeSet<String>,
+    /// A sentence for each tracked file whose volume keeps another version, or a removed one.
+    pub differing_files: Vec<String>,
     /// Whether the command sends edited files into volumes, which a rollback can undo only if the
     /// deploy is a release.
     pub sends_files: bool,

@@ -69,3 +69,33 @@ fn tracked_edits_follow_deploys_and_rollbacks() -> Result<()> {
     assert_eq!(shop.in_site("cat page")?, "theirs");
     Ok(())
 }
+
+#[test]
+#[ignore = "soak: deploys a project seven times on a real engine"]
+fn a_deploy_fails_while_a_volume_differs_from_the_tracked_files() -> Result<()> {
+    let (Some(_), Some(cluster)) = (program_or_skip("git")?, cluster(1, 0)?) else {
+        return Ok(());
+    };
+    let shop = Shop::new(cluster, SITE)?;
+    shop.write("html/page", "1")?;
+    shop.write("html/draft", "1")?;
+    shop.track("html")?;
+    shop.up("")?;
+
+    fs::remove_file(shop.dir.join("html/draft"))?;
+    assert_has(shop.refused_up("")?, "you have removed ./html/draft");
+    shop.in_site("rm draft")?;
+    assert!(!shop.up("")?.contains("warning"));
+
+    // The record of what was sent ends with the project, and returns with an equal volume.
+    shop.compose("down")?.ok()?;
+    shop.up("")?;
+    shop.write("html/page", "2")?;
+    assert_has(shop.up("")?, "updated file ./html/page");
+
+    shop.compose("down")?.ok()?;
+    shop.write("html/page", "3")?;
+    assert_has(shop.refused_up("")?, "the services run, but the volume does not have your version");
+    assert_has(shop.refused_up("")?, "nothing was changed");
+    Ok(())
+}

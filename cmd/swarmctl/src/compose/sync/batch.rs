@@ -14,7 +14,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use super::READS_MAX;
 use super::replaced::{self, Record, SavedFile};
 use super::rule::{Preference, Step};
-use super::volume::{Existing, Outgoing, VolumeCopy};
+use super::volume::{Existing, Outgoing, VolumeCopy, is_mounted};
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::wait::Wait;
@@ -206,17 +206,19 @@ fn has_been_edited(file: &Wanted) -> bool {
 }
 
 /// A service that keeps crashing has no usable container for a moment after each crash.
-async fn find_copies<'a>(
+pub(super) async fn find_copies<'a>(
     client: &'a Client,
     stack: &str,
     volume: &str,
 ) -> Result<Vec<VolumeCopy<'a>>> {
+    let no_container = || CliError::Failed("no container writes to the volume".to_owned());
     let mut wait = Wait::begin().every(RETRY_PAUSE).at_most(CONTAINER_WAIT_MAX);
     loop {
         let copies = VolumeCopy::find_all(client, stack, volume).await?;
         let shown = match copies.first() {
             Some(copy) => copy.require_visible().await,
-            None => Err(CliError::Failed("no container writes to the volume".to_owned())),
+            None if is_mounted(client, stack, volume).await? => Err(no_container()),
+            None => return Err(no_container()),
         };
         if shown.is_ok() || wait.is_over() {
             return shown.map(|()| copies);

@@ -93,6 +93,17 @@ async fn tasks_with_containers(client: &Client, service: &Service) -> Result<Vec
     Ok(tasks)
 }
 
+/// Returns whether a service of a stack mounts a volume.
+pub(super) async fn is_mounted(client: &Client, stack: &str, volume: &str) -> Result<bool> {
+    let services = deploy::services(client, Some(stack)).await?;
+    Ok(services.iter().any(|service| has_mount(service, volume)))
+}
+
+fn has_mount(service: &Service, volume: &str) -> bool {
+    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
+    mounts(task).iter().any(|mount| mount.source == volume)
+}
+
 fn mounts(task: Option<&TaskSpec>) -> &[Mount] {
     match task.and_then(|task| task.runtime.as_ref()) {
         Some(Runtime::Container(container)) => &container.mounts,
@@ -129,8 +140,7 @@ impl<'a> VolumeCopy<'a> {
 
         let mut found = Vec::new();
         for (name, service) in &services {
-            let spec = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
-            if mounts(spec).iter().any(|mount| mount.source == volume) {
+            if has_mount(service, volume) {
                 let tasks = tasks_with_containers(client, service).await?.into_iter();
                 found.extend(tasks.filter_map(|task| Self::of(client, name, task, volume)));
             }

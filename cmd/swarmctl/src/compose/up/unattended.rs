@@ -154,7 +154,7 @@ impl Unattended {
     }
 
     /// Holds a commit with harms that nobody has accepted. The leader does so too, but only after
-    /// the edited files have been sent.
+    /// the edited files have been sent, and only if there is a release.
     pub(super) fn hold_for_harms(&self, plan: &Plan) -> Result<()> {
         let harms = plan.harms.all();
         if harms.is_empty() || self.accepts_unset {

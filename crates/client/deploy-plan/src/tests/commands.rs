@@ -90,6 +90,7 @@ impl World {
         Ok(Request {
             emptied: project.emptied(&stack, &deployed).iter().map(ToString::to_string).collect(),
             unbuilt: words.value("--unbuilt").map(str::to_owned).into_iter().collect(),
+            differing_files: Vec::new(),
             sends_files: words.has("--files"),
             rendered: words.has("--git").then(|| "digest".to_owned()),
             take_over: words.has("--take-over").then(|| self.old_project()),

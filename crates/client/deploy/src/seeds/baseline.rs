@@ -110,6 +110,11 @@ impl Baseline {
         self.0.insert(hash_of_path(relative), fingerprint);
     }
 
+    /// Forgets a file that the project no longer has.
+    pub fn forget(&mut self, relative: &Path) {
+        self.0.remove(&hash_of_path(relative));
+    }
+
     /// Forgets all other files, and returns how many those were.
     pub fn keep_only(&mut self, files: &[SeedFile]) -> usize {
         let before = std::mem::take(&mut self.0);
@@ -151,7 +156,10 @@ impl Baseline {
     }
 
     /// Records that the user has agreed to deploy without these versions.
-    pub(super) async fn leave_out(&self, client: &Client, stack: &str, volume: &str) -> Result<()> {
+    ///
+    /// # Errors
+    /// As [`Self::store`].
+    pub async fn leave_out(&self, client: &Client, stack: &str, volume: &str) -> Result<()> {
         self.store_config(client, stack, left_out_name(volume)).await
     }
 
