@@ -118,6 +118,7 @@ fn draft<'a>(
         existing.replace_other_kinds(&stack);
     }
     port_defaults::remove_below_level(&mut stack, cluster)?;
+    replication::label_project(&mut stack, cluster)?;
     sequence::sort(&mut stack, &existing);
     logins::label_awaited(&mut stack, &existing.services.keys().map(String::as_str).collect());
 

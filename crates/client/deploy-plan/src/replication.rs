@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use compose::Stack;
 use types::container::Mount;
 use types::image_volume;
+use types::level::REPLICATED_PROJECTS;
 use types::replication::Replication;
-use types::replication::project::{Coverage, LABEL};
+use types::replication::project::{Coverage, LABEL, SETTING_LABEL};
 use wire::api::ServiceSpec;
 use wire::swarm::v1::{LocalVolume, MemberStage, MirrorMember};
 
 use crate::existing::Existing;
-use crate::spec::{container, label};
+use crate::spec::{container, label, labels_mut};
 use crate::{Cluster, Result, Volumes};
 
 /// What the selected services ask for, by volume name.
@@ -26,6 +27,16 @@ fn requested_by<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> BTreeMap<St
         .filter_map(|mount| Mount::try_from(mount).ok())
         .filter_map(|mount| Some((mount.source.clone(), mount.replication()?)))
         .collect()
+}
+
+/// Sends the top-level key as a setting of the project, if every manager would store it.
+pub(crate) fn label_project(stack: &mut Stack, cluster: &dyn Cluster) -> Result<()> {
+    if stack.replicates_all() && cluster.feature_level()? >= REPLICATED_PROJECTS {
+        for service in &mut stack.services {
+            labels_mut(&mut service.spec).insert(SETTING_LABEL.to_owned(), "true".to_owned());
+        }
+    }
+    Ok(())
 }
 
 /// Gives the replicated volumes whose key is gone from the files the value that they had. Returns

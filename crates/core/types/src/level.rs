@@ -16,6 +16,9 @@ pub const PROVEN_COPIES: u32 = 8;
 /// A primary reports that its file system is damaged, and how fast that fills.
 pub const FILE_SYSTEM_REPORTS: u32 = 8;
 
+/// A release stores the top-level `x-replicated` as a setting of its project.
+pub const REPLICATED_PROJECTS: u32 = 8;
+
 /// Join tokens expire.
 pub const EXPIRING_TOKENS: u32 = 8;
 

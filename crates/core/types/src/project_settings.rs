@@ -5,9 +5,10 @@
 
 use crate::copies::{DRILL_LABEL, PREVIEW_LABEL};
 use crate::meta::Labels;
+use crate::replication::project::SETTING_LABEL as REPLICATED_LABEL;
 
 /// The service labels that carry a setting of the project.
-pub const PROJECT_LABELS: [&str; 2] = [DRILL_LABEL, PREVIEW_LABEL];
+pub const PROJECT_LABELS: [&str; 3] = [DRILL_LABEL, PREVIEW_LABEL, REPLICATED_LABEL];
 
 /// The settings of a project. The default has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

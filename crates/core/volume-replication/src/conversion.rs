@@ -1,9 +1,11 @@
 //! Tells releases, nodes and operators how far the data of a service is from its two copies.
 
 use cluster_state::State;
-use types::replication::project::{self, Coverage};
+use types::members::stack_of;
+use types::release::ReleaseState;
+use types::replication::project::{self, Coverage, SETTING_LABEL};
 use types::replication::{GroupPhase, MemberStage, Replication, ReplicationGroup};
-use types::{Service, Task, TaskState};
+use types::{Service, ServiceMode, ServiceSpec, Task, TaskState};
 use volume_claims::{FIRST_COPY, VolumeUse};
 
 use crate::creation::creation_obstacle;
@@ -92,12 +94,13 @@ pub fn delays_first_start(view: &State, task: &Task) -> Option<String> {
         .map(|used| used.volume.clone())
 }
 
-/// Why a volume outside any group has one copy, although the service of a running task that writes
-/// to it asks for two.
+/// Why a volume outside any group has one copy, although the service or the project of a running
+/// task that writes to it asks for two.
 pub fn single_copy(view: &State, task: &Task, volume: &str) -> Option<Refusal> {
     let spec = &view.services().get(task.service_id?)?.spec;
     let coverage = Coverage::of(spec);
-    let is_relevant = coverage.is_some() || demand::has_demand(spec);
+    let is_behind = coverage.is_none() && is_behind_its_project(view, spec);
+    let is_relevant = coverage.is_some() || is_behind || demand::has_demand(spec);
     if !is_relevant || task.status.state != TaskState::Running || project::excludes(spec, volume) {
         return None;
     }
@@ -126,6 +129,31 @@ pub fn single_copy(view: &State, task: &Task, volume: &str) -> Option<Refusal> {
             "the x-replicated of its project does not cover it",
             "keep the data in a plain volume of the project, or set x-replicated: false for it",
         )),
+        (None, None) if is_behind && (!used.is_image() || has_one_replica(spec)) => {
+            Some(Refusal::new(
+                "its project has x-replicated, but its service was last deployed without it",
+                "deploy the whole project",
+            ))
+        }
         (None, _) => None,
     }
+}
+
+fn has_one_replica(spec: &ServiceSpec) -> bool {
+    spec.mode == ServiceMode::Replicated { replicas: 1 }
+}
+
+/// Whether the project of a service has the top-level key from a deploy of other services.
+fn is_behind_its_project(view: &State, spec: &ServiceSpec) -> bool {
+    let is_concerned = matches!(spec.mode, ServiceMode::Replicated { .. })
+        && !types::members::is_member(spec)
+        && !spec.annotations.labels.contains_key(SETTING_LABEL);
+    let Some(stack) = stack_of(spec).filter(|_| is_concerned) else {
+        return false;
+    };
+
+    let mut releases = view.releases_of(stack).into_iter();
+    let deployed = releases.find(|release| release.state == ReleaseState::Deployed);
+    let settings = deployed.and_then(|release| release.settings.as_ref());
+    settings.is_some_and(|settings| settings.labels.contains_key(SETTING_LABEL))
 }

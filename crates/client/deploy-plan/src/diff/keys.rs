@@ -80,6 +80,7 @@ const BOOKKEEPING: [&str; 6] = [
 const LABELS: &[(&str, &str)] = &[
     ("swarm.depends-on", "depends_on"),
     (types::port_set::LABEL_PREFIX, "ports."),
+    (types::replication::project::SETTING_LABEL, "project.x-replicated"),
     (types::backup::PROJECT_LABEL, "x-backup"),
     (types::backup::EXCLUDE_LABEL, "x-backup"),
     ("swarm.volume.external", "external"),

@@ -108,6 +108,8 @@ pub static CLIENT_LABELS: &[ClientLabel] = &[
     row("swarmctl.project-copy", &[Volume], &[Client], &[Client, Leader, Agent], Deployer),
     row("swarmctl.project-directory", &[Volume], &[Client], &[Client, Leader], Deployer),
     row("swarmctl.project-file", &[Secret, Config], &[Client], &[Leader], Deployer),
+    // It only raises a problem.
+    row("swarmctl.project-replicated", &[Service], &[Client], &[Leader], Deployer),
     row("swarmctl.pulled", &[Config], &[Client], &[Client], Deployer),
     // Both concern only the volumes that the service itself uses.
     row("swarmctl.replicated", &[Service], &[User, Client], &[Client, Leader], Deployer),

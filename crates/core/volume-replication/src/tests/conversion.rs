@@ -1,7 +1,9 @@
 //! Conversions that copy while the tasks run, and what is said about data that has one copy.
 
 use types::operation::{OperationKind, Phase};
-use types::replication::project::{EXCEPT_LABEL, LABEL};
+use types::project_settings::ProjectSettings;
+use types::release::{Release, ReleaseState};
+use types::replication::project::{EXCEPT_LABEL, LABEL, SETTING_LABEL};
 use volume_claims::awaits_precopy;
 
 use super::*;
@@ -251,4 +253,23 @@ fn data_that_should_have_two_copies_and_has_one_is_reported() {
     assert_eq!(cause(database("1G")), None, "it is about to be converted");
     assert_eq!(cause(postponed().with_label(EXCEPT_LABEL, "other,data")), None);
     assert_eq!(cause(database("false").with_label(LABEL, "postponed")), None);
+}
+
+#[test]
+fn a_service_that_was_left_out_when_its_project_got_the_key_is_reported() {
+    let (mut world, task) = running(three_nodes());
+    let in_shop = || local_database().with_label("com.docker.stack.namespace", "shop");
+    let with_key = || in_shop().with_label(SETTING_LABEL, "true");
+    let mut cause = |spec: ServiceSpec, state, deployed: ServiceSpec| {
+        world.deploy(spec);
+        let settings = Some(ProjectSettings::from_services([&deployed.annotations.labels]));
+        let release = Release::clone(&world.add_release("shop", &[]));
+        world.update(Release { state, settings, ..release });
+        single_copy(&world.state, &world.task(task), "data").map(|refusal| refusal.cause)
+    };
+
+    assert_eq!(cause(in_shop(), ReleaseState::RolledBack, with_key()), None);
+    assert_has(&cause(in_shop(), ReleaseState::Deployed, with_key()).unwrap(), "without it");
+    assert_eq!(cause(with_key(), ReleaseState::Deployed, with_key()), None);
+    assert_eq!(cause(in_shop(), ReleaseState::Deployed, in_shop()), None);
 }

@@ -8,6 +8,9 @@ use crate::service::ServiceSpec;
 /// Service label: a [`Coverage`].
 pub const LABEL: &str = "swarmctl.replicated";
 
+/// Service label: `true` if the project has the key. A release stores it once, as a setting.
+pub const SETTING_LABEL: &str = "swarmctl.project-replicated";
+
 /// Service label: the comma-separated names of the volumes that the user has excluded, and whose
 /// mounts cannot say so, such as host paths.
 pub const EXCEPT_LABEL: &str = "swarmctl.replicated-except";
