@@ -216,27 +216,28 @@ fn a_kit_is_kept_if_its_successor_lacks_one_of_its_secrets() -> Result<()> {
 
 #[test]
 #[ignore = "soak: runs restic"]
-fn a_deploy_says_when_it_cannot_search_for_the_backups_of_image_volumes() -> Result<()> {
+fn a_deploy_needs_consent_if_it_cannot_search_for_the_backups_of_image_volumes() -> Result<()> {
     const WARNING: &str = "cannot tell whether the images of the new services";
     let Some((cluster, _)) = with_kit()? else {
         return Ok(());
     };
     let compose = path(&cluster, "compose.yaml");
     fs::write(&compose, "x-backup: disk\nservices: {web: {image: web}}")?;
-    let deploy = |stack: &str| {
+    let deploy = |words: &str, code| {
         let done =
-            ctl(&cluster, &format!("stack deploy --resolve-image=never -c {compose} {stack}"))?;
-        ensure!(done.code == 0, "{}", done.err);
+            ctl(&cluster, &format!("stack deploy --resolve-image=never -c {compose} {words}"))?;
+        ensure!(done.code == code, "{}", done.err);
         Ok(done.err)
     };
-    ensure!(!deploy("first")?.contains(WARNING));
+    ensure!(!deploy("first", 0)?.contains(WARNING));
 
     fs::write(cluster.dir().join("disk/volumes"), "not a directory")?;
-    assert_has(deploy("second")?, WARNING);
-    ensure!(!deploy("second")?.contains(WARNING), "no service is new");
+    assert_has(deploy("second", 1)?, WARNING);
+    assert_has(deploy("--accept second", 0)?, WARNING);
+    ensure!(!deploy("second", 0)?.contains(WARNING), "no service is new");
 
     fs::rename(path(&cluster, "disk/cluster/keys"), path(&cluster, "keys"))?;
-    assert_has(deploy("third")?, WARNING);
+    assert_has(deploy("third", 1)?, WARNING);
     Ok(())
 }
 

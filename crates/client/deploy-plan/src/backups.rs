@@ -31,11 +31,12 @@ pub(crate) fn new_volumes(
     draft: &Draft<'_>,
     host_paths: &[HostPathCopy],
     cluster: &dyn Cluster,
+    harms: &mut Vec<String>,
     notes: &mut Notes,
 ) -> Vec<NewVolume> {
     let default_target = if draft.stack.has_places() { cluster.default_target() } else { None };
     let mut volumes = mounts_with_backups(&draft.stack, default_target.as_deref());
-    volumes.extend(image_volumes_on_target(draft, cluster, notes));
+    volumes.extend(image_volumes_on_target(draft, cluster, harms, notes));
 
     let is_new = |volume: &NewVolume| {
         draft.existing.volumes.copies(&volume.name).is_empty()
@@ -66,6 +67,7 @@ fn mounts_with_backups(stack: &Stack, default_target: Option<&str>) -> BTreeSet<
 fn image_volumes_on_target(
     draft: &Draft<'_>,
     cluster: &dyn Cluster,
+    harms: &mut Vec<String>,
     notes: &mut Notes,
 ) -> Vec<NewVolume> {
     let names = draft.stack.services.iter().map(|service| service.name.as_str());
@@ -89,6 +91,10 @@ fn image_volumes_on_target(
             "cannot tell whether the images of the new services declare volumes that have earlier \
              backups: {gap}"
         ));
+        harms.push(format!(
+            "the volumes of the new services' images start empty, although target {target} may \
+             have their data"
+        ));
     }
 
     let is_of_new_service = |name: &String| {
@@ -101,7 +107,7 @@ fn image_volumes_on_target(
 /// The result of a search for earlier backups.
 #[derive(Default)]
 pub(crate) struct Found {
-    /// A sentence for each volume whose data the cluster does not know.
+    /// A sentence for each volume whose data the cluster does not know, or whose search has failed.
     pub harms: Vec<String>,
     /// The volumes that the user may not ask about: a deployer owns one only once it is deployed.
     pub denied: Vec<NewVolume>,
@@ -125,10 +131,16 @@ pub(crate) fn search(
                 None => {}
             },
             Search::Denied => found.denied.push(volume.clone()),
-            Search::Failed(why) => notes.warn(format!(
-                "cannot tell whether the new volume {} has earlier backups: {why}",
-                volume.name
-            )),
+            Search::Failed(why) => {
+                // The cause may differ in the next plan, which must have the same harms.
+                let NewVolume { name, target } = volume;
+                notes.warn(format!(
+                    "cannot tell whether the new volume {name} has earlier backups: {why}"
+                ));
+                found.harms.push(format!(
+                    "volume {name} is created empty, although target {target} may have its data"
+                ));
+            }
         }
     }
     found

@@ -192,9 +192,10 @@ fn conclude(mut draft: Draft<'_>, facts: Facts<'_>, notes: &mut Notes) -> Result
 
     // A take-over brings the data of the new volumes.
     if request.take_over.is_none() {
-        let new_volumes = backups::new_volumes(&draft, &plan.host_paths, cluster, notes);
+        let harms = &mut plan.harms.of_client;
+        let new_volumes = backups::new_volumes(&draft, &plan.host_paths, cluster, harms, notes);
         let found = backups::search(&new_volumes, cluster, facts.machine.now(), notes);
-        plan.harms.of_client.extend(found.harms);
+        harms.extend(found.harms);
         plan.unsearched = found.denied;
         take_over::suggest(&draft, cluster, notes);
     }
