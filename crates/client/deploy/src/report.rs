@@ -49,13 +49,15 @@ pub struct Subject {
     rows: Option<Vec<Row>>,
     /// The number of the release, if it is a rollback with data.
     data_rollback: Option<u64>,
+    /// The number of the release before a deploy that is undone if it fails.
+    undoable_after: Option<u64>,
 }
 
 impl Subject {
     /// Returns the subject for a rollback that has just started.
     pub fn rollback(release: &Release) -> Self {
         let data_rollback = (!release.restored_volumes.is_empty()).then_some(release.number);
-        Self { stack: release.stack.clone(), rows: None, data_rollback }
+        Self { stack: release.stack.clone(), rows: None, data_rollback, undoable_after: None }
     }
 
     /// Returns the subject for the services of a plan.
@@ -73,7 +75,12 @@ impl Subject {
                 .collect();
             row
         });
-        Self { stack: stack.clone(), rows: Some(rows.collect()), data_rollback: None }
+        Self {
+            stack: stack.clone(),
+            rows: Some(rows.collect()),
+            data_rollback: None,
+            undoable_after: plan.options.rolls_back.then_some(plan.last_release),
+        }
     }
 }
 

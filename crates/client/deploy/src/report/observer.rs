@@ -20,7 +20,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use wire::api;
 use wire::api::service_spec::Mode;
-use wire::swarm::v1::{Release, ReleaseServiceState, ServiceProgress, WatchServiceRequest};
+use wire::swarm::v1::{
+    Release, ReleaseServiceState, ReleaseState, ServiceProgress, WatchServiceRequest,
+};
 
 use super::failure::{self, Failure};
 use super::row::{Mark, Row, Status};
@@ -39,8 +41,8 @@ const FAILURES_MAX: usize = 3;
 /// The result of one search.
 struct Listing {
     services: Vec<api::Service>,
-    /// The release, if it is a rollback with data and could be read.
-    data_rollback: Option<Release>,
+    /// The releases of the stack, if they are needed and could be read.
+    releases: Vec<Release>,
 }
 
 pub(super) struct Observer<'a> {
@@ -51,6 +53,8 @@ pub(super) struct Observer<'a> {
     has_plan: bool,
     /// The number of the release, if it is a rollback with data.
     data_rollback: Option<u64>,
+    /// The number of the release before a deploy that is undone if it fails.
+    undoable_after: Option<u64>,
     began: Instant,
     /// The tasks that had ended before the deploy.
     ended: BTreeSet<String>,
@@ -60,7 +64,7 @@ pub(super) struct Observer<'a> {
 
 impl<'a> Observer<'a> {
     pub(super) async fn begin(client: &'a Client, subject: Subject) -> Self {
-        let Subject { stack, rows, data_rollback } = subject;
+        let Subject { stack, rows, data_rollback, undoable_after } = subject;
         let has_plan = rows.is_some();
         let mut rows = match rows {
             Some(rows) => rows,
@@ -84,6 +88,7 @@ impl<'a> Observer<'a> {
             rows,
             has_plan,
             data_rollback,
+            undoable_after,
             began: Instant::now(),
             ended,
             failures: BTreeMap::new(),
@@ -126,7 +131,8 @@ impl<'a> Observer<'a> {
                 }
             }
 
-            let is_incomplete = !self.has_plan || self.rows.iter().any(Row::is_missing);
+            let is_incomplete =
+                !self.has_plan || self.rows.iter().any(Row::is_missing) || self.may_be_undone();
             tokio::select! {
                 // The change itself reports a cluster that does not answer.
                 Some((index, report)) = reports.recv() => if let Ok(progress) = report {
@@ -152,19 +158,30 @@ impl<'a> Observer<'a> {
         }
     }
 
+    /// Whether a service has changed again, and only the release can tell why.
+    fn may_be_undone(&self) -> bool {
+        self.undoable_after.is_some()
+            && self.rows.iter().any(|row| row.is_changed_again() && !row.is_release_undone)
+    }
+
     fn search_services(&self) -> LocalBoxFuture<'a, Listing> {
         let client = self.client;
         let stack = self.stack.clone();
-        let data_rollback = self.data_rollback;
+        let with_releases = self.data_rollback.is_some() || self.may_be_undone();
         Box::pin(async move {
             Wait::begin().every(SEARCH_PAUSE).pause().await;
-            list(client, &stack, data_rollback).await
+            list(client, &stack, with_releases).await
         })
     }
 
     fn update_services(&mut self, found: Listing) {
-        if let Some(release) = &found.data_rollback {
-            mark_rows_awaiting_data(&mut self.rows, release);
+        for release in &found.releases {
+            if self.data_rollback == Some(release.number) {
+                mark_rows_awaiting_data(&mut self.rows, release);
+            }
+            if self.undoable_after.is_some_and(|last| release.number > last) && is_undone(release) {
+                self.rows.iter_mut().for_each(|row| row.is_release_undone = true);
+            }
         }
 
         for service in found.services {
@@ -204,7 +221,7 @@ impl<'a> Observer<'a> {
 
     /// Reads all services once more, because the change may have ended before their last reports.
     pub(super) async fn refresh(&mut self) {
-        let found = list(self.client, &self.stack, self.data_rollback).await;
+        let found = list(self.client, &self.stack, true).await;
         self.update_services(found);
 
         let client = self.client;
@@ -293,11 +310,20 @@ impl<'a> Observer<'a> {
     }
 }
 
-async fn list(client: &Client, stack: &str, data_rollback: Option<u64>) -> Listing {
-    Listing {
-        services: services(client, Some(stack)).await.unwrap_or_default(),
-        data_rollback: find_release(client, stack, data_rollback).await,
+async fn list(client: &Client, stack: &str, with_releases: bool) -> Listing {
+    let services = services(client, Some(stack)).await.unwrap_or_default();
+    let mut releases = Vec::new();
+    if with_releases {
+        releases = crate::release::list(client, stack).await.unwrap_or_default();
     }
+    Listing { services, releases }
+}
+
+/// A failed release may have been undone in part.
+fn is_undone(release: &Release) -> bool {
+    use ReleaseState::{Failed, RolledBack, RollingBack};
+
+    matches!(release.state(), RollingBack | RolledBack | Failed)
 }
 
 async fn find_release(client: &Client, stack: &str, number: Option<u64>) -> Option<Release> {

@@ -59,6 +59,8 @@ pub(super) struct Row {
     /// Whether a rollback with data has yet to give it its earlier spec. Until then, a new version
     /// only stops the service, or starts it again after a failure.
     pub awaits_data: bool,
+    /// Whether the release of the deploy has failed, and is being undone or has been.
+    pub is_release_undone: bool,
     /// The service before the deploy.
     pub before: Option<api::Service>,
     /// The service as it was last listed.
@@ -199,8 +201,12 @@ impl Row {
         let state = progress.update_status.as_ref().map(|status| status.state());
         let is_rollback =
             matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackCompleted));
-        // A deploy changes a service once, so a second change undoes the first.
-        self.is_changed() && (is_rollback || (self.revisions > 1 && self.planned.is_some()))
+        self.is_changed() && (is_rollback || (self.is_changed_again() && self.is_release_undone))
+    }
+
+    /// A deploy changes a service once. A second change undoes the first, or is somebody else's.
+    pub(super) fn is_changed_again(&self) -> bool {
+        self.revisions > 1 && self.planned.is_some()
     }
 
     /// Returns whether the tasks have run for the monitor period, if they need to.

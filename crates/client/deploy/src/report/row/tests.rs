@@ -89,6 +89,11 @@ fn a_rollback_tells_the_service_that_failed_from_the_others() {
         row.apply_report(report(phase, 2), SECOND);
         row.apply_report(report(Phase::Updating, 3), SECOND);
     }
+    assert_eq!(line(&all, 0, 1), "shop_web: updating, 0/2 up to date", "it may have been scaled");
+
+    for row in &mut all {
+        row.is_release_undone = true;
+    }
     assert_eq!(line(&all, 0, 1), "shop_web: rolling back, 0/2 up to date");
     for row in &mut all {
         row.apply_report(report(Phase::Converged, 3), SECOND);
