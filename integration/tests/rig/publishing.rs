@@ -154,6 +154,63 @@ fn compose_up_opens_a_port_only_where_it_was_meant_to() -> Result<()> {
     Ok(())
 }
 
+/// Each port leads to port 80, except for that of the database behind `vpn`.
+const ON_THE_HOST: &str = r#"
+x-server: &server {stop_signal: SIGKILL, pull_policy: never, command: httpd -f -p 80}
+services:
+  web: {<<: *server, image: busybox, ports: [{published: 8001, target: 80, mode: host ADDRESS}]}
+  db: {<<: *server, image: "redis:test", ports: [{published: 8002, target: 80, mode: host}]}
+  vpn: {<<: *server, image: busybox, ports: ["8003:80", "8004:6379"]}
+  inner: {<<: *server, image: "redis:test", command: httpd -f -p 6379, network_mode: "service:vpn"}
+"#;
+
+#[test]
+#[ignore = "soak: waits for a node to look at its firewall"]
+fn the_defaults_cover_ports_in_mode_host_and_shared_namespaces() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    let rig = cluster.rig()?;
+    rig.docker(1, &["tag", "busybox:latest", "redis:test"])?.ok()?;
+
+    let up = |address: &str, flags: &str| {
+        let project = file(&cluster, "compose.yaml", &ON_THE_HOST.replace("ADDRESS", address))?;
+        ctl(&cluster, 0, &format!("compose -f {project} -p shop up -d{flags}"))
+    };
+    let answering = |host: &str| {
+        format!(
+            "for p in 1 2 3 4; do curl -so /dev/null -m 3 {host}:800$p && printf $p; done; true"
+        )
+    };
+    let wait_open = |expected: &str| {
+        cluster.wait(&format!("the ports {expected} to be open"), SOON * 4, |_| {
+            let open = rig.client(&["sh", "-c", &answering(&rig.address(1))])?;
+            let local = rig.on(1, &["sh", "-c", &answering("127.0.0.1")])?;
+            ensure!(open == expected && local == "1234", "{open:?} and {local:?} answer");
+            Ok(Some(()))
+        })
+    };
+
+    up("", "")?.ok()?;
+    wait_open("13")?;
+
+    let deny = "iptables -A ufw-user-input -p tcp --dport 8001 -j DROP";
+    let ufw = "iptables -N ufw-before-input; iptables -N ufw-user-input; \
+               iptables -A ufw-before-input -j ufw-user-input";
+    rig.on(1, &["sh", "-ec", &format!("{ufw}; {deny}")])?;
+    wait_open("3")?;
+
+    up(", host_ip: 0.0.0.0", "")?.ok()?;
+    wait_open("13")?;
+
+    assert_has(up("", "")?.refused(1)?, "8001/tcp closes on n1, where the firewall");
+    assert_has(up("", " --accept")?.err, "closed by the firewall of n1");
+    wait_open("3")?;
+
+    rig.on(1, &["iptables", "-F", "ufw-user-input"])?;
+    wait_open("13")
+}
+
 /// Simulates the nftables backend of Docker 29, which the rig's engines lack. It drops packets that
 /// enter a bridge for a port that Docker has not published.
 fn imitate_nftables_backend(cluster: &Cluster, accept: &str) -> Result<()> {

@@ -116,12 +116,12 @@ fn describe(
     was_open: &BTreeSet<NodeId>,
     reach: Reach,
 ) -> Vec<String> {
+    let advice = match asked.publish_mode {
+        PublishMode::Host => "to keep it open, give it `host_ip: 0.0.0.0`",
+        PublishMode::Ingress => GIVE_ADDRESS,
+    };
     let nodes = match reach {
         Reach::Localhost(why) if !was_open.is_empty() => {
-            let advice = match asked.publish_mode {
-                PublishMode::Host => "to keep it open, give it `host_ip: 0.0.0.0`",
-                PublishMode::Ingress => GIVE_ADDRESS,
-            };
             return vec![format!("except on localhost, because {why}; {advice}")];
         }
         Reach::Localhost(_) | Reach::AsPublished => return Vec::new(),
@@ -135,7 +135,7 @@ fn describe(
     let mut causes = Vec::new();
     if !firewalled.is_empty() {
         let names = overlay::reach::node_names(state, &firewalled);
-        causes.push(format!("on {names}, where the firewall does not admit it; {GIVE_ADDRESS}"));
+        causes.push(format!("on {names}, where the firewall does not admit it; {advice}"));
     }
     if !others.is_empty() {
         let names = overlay::reach::node_names(state, &others);
@@ -253,6 +253,25 @@ mod tests {
         let found = harms(&world, &with_defaults(published()));
         assert_eq!(found.len(), 1);
         assert!(found[0].contains("port 8081/tcp closes on n1, where the firewall"), "{found:?}");
+    }
+
+    #[test]
+    fn a_firewall_closes_a_port_in_mode_host_only_where_a_task_runs() {
+        let spec = published().with(|spec| {
+            let ports = spec.endpoint.iter_mut().flat_map(|endpoint| &mut endpoint.ports);
+            ports.for_each(|port| port.publish_mode = PublishMode::Host);
+        });
+        for (number, count) in [(1, 0), (2, 1)] {
+            let mut world = running(spec.clone());
+            world.edit_node(number, |node| {
+                let engine = &mut Arc::make_mut(node.description.as_mut().unwrap()).engine;
+                EngineLabel::AdmittedPorts.set(&mut engine.labels, "8080/tcp");
+            });
+
+            let found = harms(&world, &with_defaults(spec.clone()));
+            assert_eq!(found.len(), count, "{found:?}");
+            assert!(found.iter().all(|harm| harm.contains("8081/tcp closes on n2")), "{found:?}");
+        }
     }
 
     #[test]

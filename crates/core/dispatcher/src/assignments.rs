@@ -257,6 +257,16 @@ fn update_stop_grace_period(view: &State, task: &Task, sent: &mut Arc<Task>) {
     }
 }
 
+/// Gives the address of localhost to the ports in mode host that are open only there.
+fn limit_host_ports(view: &State, task: &Task, sent: &mut Arc<Task>) {
+    if let Some(ports) = overlay::host_ports::assigned(view, task)
+        && task.endpoint.as_ref().is_some_and(|endpoint| endpoint.ports != ports)
+        && let Some(endpoint) = &mut Arc::make_mut(sent).endpoint
+    {
+        Arc::make_mut(endpoint).ports = ports;
+    }
+}
+
 /// Returns the task as its agent receives it. The task is copied only if it must be adjusted.
 fn prepare_for_agent(
     view: &State,
@@ -273,7 +283,7 @@ fn prepare_for_agent(
     crate::failover::mark_failover(view, &mut sent);
     mark_first_start(view, &mut sent);
     mark_co_writers(view, &mut sent);
-    crate::host_ports::limit_to_localhost(view, &mut sent);
+    limit_host_ports(view, task, &mut sent);
     crate::copies::rank_below_production(view, &mut sent);
     sent
 }

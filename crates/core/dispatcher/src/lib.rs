@@ -15,7 +15,6 @@ mod dispatcher;
 mod error;
 mod failover;
 mod first_start;
-mod host_ports;
 mod image_fallback;
 mod image_volumes;
 mod input;

@@ -11,6 +11,7 @@
 //!   is evicted from a paused node.
 //! - Tasks that [share a network namespace](crate::shared_networks) are kept on one node.
 //! - Tasks that have not started [leave an impaired node](crate::impaired_nodes).
+//! - A task is replaced if its [ports in mode host](overlay::host_ports) contradict the firewall.
 //!
 //! An eviction sets the desired state to `Shutdown` and records the reason. The replacement waits
 //! until the task has ended, or the slot would run two containers. (SwarmKit reports the task as
@@ -35,6 +36,9 @@ use crate::node_fit;
 use crate::service_view::ServiceView;
 use crate::shared_networks::{SEPARATED, SharedNetworks};
 use crate::slot::age;
+
+/// The status of a task that makes way for one whose ports follow the firewall.
+const FIREWALL_CHANGED: &str = "the firewall of its node now opens or closes one of its ports";
 
 /// The stage that evicts tasks from nodes that no longer fit them.
 #[derive(Debug, Default)]
@@ -87,7 +91,11 @@ impl Enforcer {
                     self.dirty_nodes.extend(&planned.nodes);
                 }
             }
-            Change::Task(diff) if planned.tasks.contains(&diff.latest().id) => {
+            // A firewall may have changed since a task that reports its ports was assigned.
+            Change::Task(diff)
+                if planned.tasks.contains(&diff.latest().id)
+                    || !diff.latest().status.ports.is_empty() =>
+            {
                 self.dirty_nodes.extend(diff.latest().node_id);
             }
             _ => {}
@@ -104,6 +112,7 @@ impl Enforcer {
         let changed = std::mem::take(&mut self.services);
         for service in changed.iter().filter_map(|id| view.services().get(*id)) {
             self.dirty_nodes.extend(violating_nodes(view, service, now));
+            self.dirty_nodes.extend(nodes_with_host_ports(view, service));
         }
         self.recent.extend(changed);
         self.dirty_nodes.append(&mut self.nodes_with_members);
@@ -117,7 +126,9 @@ impl Enforcer {
                 && node.spec.availability != Availability::Pause
             {
                 for eviction in find_evictions(view, node, &self.recent) {
-                    let mut step = eviction.step(view, node, EVICTED, now);
+                    let is_rebound = must_bind_again(view, eviction.task);
+                    let reason = if is_rebound { FIREWALL_CHANGED } else { EVICTED };
+                    let mut step = eviction.step(view, node, reason, now);
                     if members::Set::of_task(view, eviction.task).is_some() {
                         self.nodes_with_members.insert(id);
                     }
@@ -160,7 +171,7 @@ impl Enforcer {
     }
 }
 
-/// Returns the nodes that have tasks with placement or resource requirements, in one scan.
+/// Returns the nodes that have tasks with placement, resource or port requirements, in one scan.
 fn nodes_with_requirements(view: &State) -> BTreeSet<NodeId> {
     let mut by_service: BTreeMap<ServiceId, bool> = BTreeMap::new();
     let has_requirements =
@@ -179,6 +190,7 @@ fn nodes_with_requirements(view: &State) -> BTreeSet<NodeId> {
         if service_has_requirements
             || has_requirements(task.spec())
             || !task.assigned_generic_resources.is_empty()
+            || !task.status.ports.is_empty()
         {
             nodes.insert(node);
         }
@@ -209,6 +221,23 @@ fn violating_nodes<'a>(
             service_view.is_outdated(task) && node_fit::constraints_hold(node, task.spec());
         (!is_left_to_update && !node_fit::constraints_hold(node, spec)).then_some(node.id)
     })
+}
+
+/// Returns the nodes on which a service has bound ports, if it leaves any of them to the defaults,
+/// or did so before its last change.
+fn nodes_with_host_ports(view: &State, service: &Service) -> Vec<NodeId> {
+    let mut specs = service.previous_spec.iter().chain([&service.spec]);
+    if !specs.any(|spec| overlay::reach::has_defaults(spec)) {
+        return Vec::new();
+    }
+
+    let tasks = view.tasks().of_service(service.id);
+    tasks.filter(|task| !task.status.ports.is_empty()).filter_map(|task| task.node_id).collect()
+}
+
+/// A job is not interrupted, because it could not continue.
+fn must_bind_again(view: &State, task: &Task) -> bool {
+    !task.service_spec.mode.is_job() && overlay::host_ports::contradicts_firewall(view, task)
 }
 
 /// Whether a node has changed in a way that constraints or reservations can depend on.
@@ -256,7 +285,7 @@ fn find_evictions<'a>(
         }
 
         let is_recent = service.is_some_and(|service| recent.contains(&service.id));
-        if !may_stay(service, task, node, is_recent) {
+        if !may_stay(service, task, node, is_recent) || must_bind_again(view, task) {
             evictions.push(Eviction { task, crowded_by: Vec::new() });
             continue;
         }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use types::port_scope::{PREFIX, PortScope};
-use types::service::{Endpoint, PortConfig};
+use types::service::{Endpoint, PortConfig, PublishMode};
 use types::{NodeId, ServiceSpec, Task};
 
 use crate::reach::{OpenNodes, Reach, ServiceReach, has_defaults, localhost_name};
@@ -44,6 +44,7 @@ pub(crate) fn apply(view: &State, task: &Task, endpoint: &Arc<Endpoint>) -> Scop
 
     let mut undecided: BTreeMap<usize, &PortConfig> =
         endpoint.spec.ports.iter().enumerate().collect();
+    undecided.retain(|_, asked| asked.publish_mode == PublishMode::Ingress);
     let mut known_scopes: Vec<OpenNodes> = Vec::new();
     let ports = &mut Arc::make_mut(&mut scoped.endpoint).ports;
     for spec in specs {

@@ -14,6 +14,7 @@ mod dns;
 mod drain;
 mod encryption;
 mod engine_names;
+pub mod host_ports;
 mod last_endpoints;
 pub mod lost_peers;
 mod mesh;

@@ -93,20 +93,6 @@ pub fn effective_ports(spec: &ServiceSpec, endpoint: &Endpoint) -> Vec<PortConfi
     ports
 }
 
-/// Returns the ports in mode host that a spec opens only on localhost. The engine binds such a port
-/// when it creates a container, so a change of this list needs a new task.
-pub fn confined_host_ports(spec: &ServiceSpec) -> Vec<&PortConfig> {
-    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    let mut host_ports: Vec<_> =
-        ports.filter(|port| port.publish_mode == PublishMode::Host).collect();
-
-    if !host_ports.is_empty() {
-        let defaults = PortDefaults::of(spec);
-        host_ports.retain(|port| defaults.confinement(port).is_some());
-    }
-    host_ports
-}
-
 /// Returns the name that binds a port to localhost, on the nodes that its constraints choose.
 pub(crate) fn localhost_name(port: &PortConfig) -> String {
     let bind = Bind::Address(Ipv4Addr::LOCALHOST.into());
@@ -185,6 +171,7 @@ fn is_listed(set: &PortSet, asked: &PortConfig) -> bool {
 #[derive(Debug)]
 pub struct ServiceReach<'a> {
     view: &'a State,
+    service: Option<ServiceId>,
     defaults: PortDefaults<'a>,
     /// The nodes that may run the service, by its constraints and its data.
     own_nodes: BTreeSet<NodeId>,
@@ -196,8 +183,13 @@ impl<'a> ServiceReach<'a> {
     /// Looks up the nodes for a spec of a service, which need not be its current one.
     pub fn new(view: &'a State, service: Option<ServiceId>, spec: &'a ServiceSpec) -> Self {
         let defaults = PortDefaults::of(spec);
-        let mut reach =
-            Self { view, defaults, own_nodes: BTreeSet::new(), firewalls: BTreeMap::new() };
+        let mut reach = Self {
+            view,
+            service,
+            defaults,
+            own_nodes: BTreeSet::new(),
+            firewalls: BTreeMap::new(),
+        };
         if !has_defaults(spec) {
             return reach;
         }
@@ -227,8 +219,11 @@ impl<'a> ServiceReach<'a> {
         }
         let lacks_address = self.defaults.lacks_address(asked);
         let lacks_mode = self.defaults.lacks_mode(asked);
-        if asked.publish_mode == PublishMode::Host || (!lacks_address && !lacks_mode) {
+        if !lacks_address && !lacks_mode {
             return Reach::AsPublished;
+        }
+        if asked.publish_mode == PublishMode::Host {
+            return self.of_host_port(asked);
         }
 
         let constraints = asked.scope().unwrap_or_default().constraints;
@@ -254,6 +249,27 @@ impl<'a> ServiceReach<'a> {
             }
         }
         Reach::Nodes(OpenNodes { open, firewalled, elsewhere })
+    }
+
+    /// A firewall matters to a port in mode host only where a task runs. The other nodes count as
+    /// open, because nothing closes there.
+    fn of_host_port(&self, asked: &PortConfig) -> Reach {
+        let tasks = self.service.into_iter().flat_map(|id| self.view.tasks().of_service(id));
+        let firewalled: BTreeSet<_> = tasks
+            .filter(|task| task.is_runnable())
+            .filter_map(|task| task.node_id)
+            .filter(|node| {
+                let firewall = self.firewalls.get(node);
+                firewall.is_some_and(|ports| !ports.contains(asked.protocol, asked.published_port))
+            })
+            .collect();
+        if firewalled.is_empty() {
+            return Reach::AsPublished;
+        }
+
+        let nodes = self.view.nodes().iter().map(|node| node.id);
+        let open = nodes.filter(|node| !firewalled.contains(node)).collect();
+        Reach::Nodes(OpenNodes { open, firewalled, elsewhere: Vec::new() })
     }
 }
 

@@ -90,7 +90,7 @@ impl Registry {
             constrained: OrdSet::new(),
             last_endpoints: LastEndpoints::of(view),
             reserved: Reservations::default(),
-            senders: Senders::of(view).unwrap_or_default(),
+            senders: Senders::for_nodes(view),
         };
 
         for service in view.services().iter() {
@@ -163,7 +163,7 @@ impl Registry {
         if !Senders::depend_on(change) {
             return false;
         }
-        let before = std::mem::replace(&mut self.senders, Senders::of(view).unwrap_or_default());
+        let before = std::mem::replace(&mut self.senders, Senders::for_nodes(view));
         before != self.senders
     }
 

@@ -4,10 +4,12 @@
 //! drop the packets of other addresses than the members'. A missing address would cut a member off,
 //! so nothing is dropped while one may be missing. See `design/networks.md`.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use cluster_state::{Change, State};
+use ingress_entry::eligibility::public_addresses;
 use types::data_path::{LINKS_MAX, SOURCES_LABEL};
 use types::{Node, Subnet};
 
@@ -17,9 +19,13 @@ const NODES_MAX: usize = 500;
 /// The prefix within which a machine makes up its temporary IPv6 addresses (RFC 8981).
 const IPV6_LINK_PREFIX: u8 = 64;
 
-/// The addresses of all members. The default is empty, and means that any sender is accepted.
+/// The addresses of all members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Senders(Arc<[Subnet]>);
+pub struct Senders {
+    /// Empty if any sender is accepted.
+    subnets: Arc<[Subnet]>,
+    node_addresses: Arc<[IpAddr]>,
+}
 
 /// Why the addresses of the members are not known.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,11 +61,34 @@ impl Senders {
         Ok(subnets.into_iter().collect())
     }
 
-    /// Returns whether a change may alter the result of [`Self::of`].
+    /// Returns what the nodes are told, also while some senders are unknown.
+    pub(crate) fn for_nodes(view: &State) -> Self {
+        let floating = view.ingress().into_iter().flat_map(|ingress| &ingress.addresses);
+        let mut addresses: BTreeSet<_> = floating.map(|row| row.address).collect();
+        if view.nodes().len() <= NODES_MAX {
+            addresses.extend(view.nodes().iter().flat_map(|node| addresses_of(node)));
+        }
+        Self::of(view).unwrap_or_default().with_node_addresses(addresses)
+    }
+
+    /// Sets [`Self::node_addresses`].
+    #[must_use]
+    pub fn with_node_addresses(self, addresses: impl IntoIterator<Item = IpAddr>) -> Self {
+        Self { node_addresses: addresses.into_iter().collect(), ..self }
+    }
+
+    /// Returns every known address at which a node may answer, including the floating ones.
+    pub fn node_addresses(&self) -> &[IpAddr] {
+        &self.node_addresses
+    }
+
+    /// Returns whether a change may alter the result of [`Self::for_nodes`].
     pub(crate) fn depend_on(change: &Change) -> bool {
         match change {
             Change::Node(diff) => {
-                diff.old.as_deref().map(sources) != diff.new.as_deref().map(sources)
+                let (old, new) = (diff.old.as_deref(), diff.new.as_deref());
+                old.map(sources) != new.map(sources)
+                    || old.map(addresses_of) != new.map(addresses_of)
             }
             Change::Ingress(_) => true,
             _ => false,
@@ -68,7 +97,7 @@ impl Senders {
 
     /// Returns the subnets in order. None contains another.
     pub fn subnets(&self) -> &[Subnet] {
-        &self.0
+        &self.subnets
     }
 }
 
@@ -77,7 +106,7 @@ impl FromIterator<Subnet> for Senders {
         let mut subnets = Vec::from_iter(subnets);
         subnets.sort_by_key(|subnet| (subnet.base(), subnet.prefix_len()));
         subnets.dedup_by(|later, earlier| earlier.includes(*later));
-        Self(subnets.into())
+        Self { subnets: subnets.into(), ..Self::default() }
     }
 }
 
@@ -115,6 +144,12 @@ pub fn parse_sources(text: &str) -> Result<Vec<Subnet>, String> {
         })
     };
     text.split(',').map(str::trim).map(parse).collect()
+}
+
+/// Returns the addresses of a node's interfaces, and those under which others know it.
+fn addresses_of(node: &Node) -> Vec<IpAddr> {
+    let own = node.data_path.links.iter().flat_map(|links| &links.addresses).copied();
+    own.chain(node.candidate_ips()).chain(public_addresses(node)).collect()
 }
 
 /// Returns the addresses from which a node's VXLAN packets may arrive.
@@ -177,6 +212,7 @@ fn with_temporary_addresses(address: IpAddr, own: &[IpAddr]) -> Subnet {
 
 #[cfg(test)]
 mod tests {
+    use ingress_entry::eligibility::PUBLIC_ADDRESS_LABEL;
     use types::data_path::Links;
     use types::node::NodeDescription;
     use types::{Capability, NodeId, NodeSpec};
@@ -222,6 +258,20 @@ mod tests {
         let stated = "10.9.0.0/24, 10.9.0.1".to_owned();
         node.spec.annotations.labels.insert(SOURCES_LABEL.into(), stated);
         assert_eq!(listed(&node).unwrap(), "10.0.0.1/32 10.9.0.0/24 203.0.113.7/32");
+    }
+
+    #[test]
+    fn the_addresses_of_nodes_are_known_also_while_the_senders_are_not() {
+        let mut behind_nat = member("203.0.113.7", &["10.0.0.1", "10.5.0.1"]);
+        behind_nat.data_path.addr = "10.0.0.1".parse().ok();
+        behind_nat.spec.annotations.labels.insert(PUBLIC_ADDRESS_LABEL.into(), "192.0.2.8".into());
+        let mut world = test_state::World::with_nodes(0);
+        world.create(behind_nat);
+
+        let senders = Senders::for_nodes(&world.state);
+        let listed: Vec<_> = senders.node_addresses().iter().map(IpAddr::to_string).collect();
+        assert!(senders.subnets().is_empty());
+        assert_eq!(listed, ["10.0.0.1", "10.5.0.1", "192.0.2.8", "203.0.113.7"]);
     }
 
     #[test]

@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use overlay::reach::confined_host_ports;
+use overlay::host_ports;
 use types::backup::label as backup;
 use types::container::{PullOptions, VolumeOptions};
 use types::members::{is_member, member_name};
@@ -38,7 +38,7 @@ impl Difference {
     pub fn between(old: &ServiceSpec, new: &ServiceSpec) -> Self {
         let endpoint = |spec: &ServiceSpec| spec.endpoint.clone().unwrap_or_default();
         if endpoint(old) != endpoint(new)
-            || confined_host_ports(old) != confined_host_ports(new)
+            || host_ports::confined(old) != host_ports::confined(new)
             || old.networks != new.networks
             || changes_identity(old, new)
         {

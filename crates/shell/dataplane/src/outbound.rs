@@ -79,8 +79,8 @@ impl ClosedAddresses {
     }
 
     fn of(own: impl Iterator<Item = OwnAddress>, attached: Option<&NodeNetworks>) -> Self {
-        let directories = || attached.into_iter().flat_map(|all| all.networks.values());
-        let overlays: Vec<Subnet> = directories()
+        let directories = attached.into_iter().flat_map(|all| all.networks.values());
+        let overlays: Vec<Subnet> = directories
             .filter_map(|directory| directory.network.subnet()?.subnet.parse().ok())
             .collect();
 
@@ -93,15 +93,8 @@ impl ClosedAddresses {
             closed.extend(containers.filter(is_apart));
         }
 
-        // A wider sender is the range of some provider's NAT, which may be much of the internet.
-        let senders = attached.into_iter().flat_map(|all| all.senders.subnets());
-        closed.extend(senders.filter(|subnet| subnet.is_single()));
-
-        // The list of senders is empty while it is incomplete.
-        let mesh = attached.into_iter().flat_map(|all| &all.mesh);
-        let in_mesh = mesh.flat_map(|mesh| mesh.nodes.values()).map(|node| node.host);
-        let entries = directories().flat_map(|directory| directory.entries().values());
-        closed.extend(in_mesh.chain(entries.map(|entry| entry.host)).flatten().map(Subnet::single));
+        let nodes = attached.into_iter().flat_map(|all| all.senders.node_addresses());
+        closed.extend(nodes.copied().map(Subnet::single));
 
         // nftables refuses a subnet inside another one.
         let subnets = Senders::from_iter(closed).subnets().to_vec();
@@ -195,8 +188,7 @@ mod tests {
         let own = [own("192.168.1.5", ""), own("2001:db8::5", ""), own("10.9.0.1", "10.9.0.0/16")];
 
         let mut attached = NodeNetworks::new(NodeId::MIN);
-        let senders = ["192.168.1.6/32", "203.0.0.0/8"].map(|text| text.parse().unwrap());
-        attached.senders = senders.into_iter().collect();
+        attached.senders = Senders::default().with_node_addresses(["192.168.1.6".parse().unwrap()]);
 
         let closed = ClosedAddresses::of(own.into_iter(), Some(&attached));
         let is_closed =

@@ -102,7 +102,9 @@ impl Rules {
         let networks = attached.networks.values().map(|one| (&one.network, one.vxlan_port));
         let mesh = attached.mesh.iter().map(|mesh| (&mesh.network, mesh.vxlan_port));
 
-        let mut rules = Self { senders: attached.senders.clone(), ..Self::default() };
+        // Only the subnets matter here, and any other change would renew the secret.
+        let senders = attached.senders.clone().with_node_addresses([]);
+        let mut rules = Self { senders, ..Self::default() };
         for (network, port) in networks.chain(mesh) {
             if !attached.underlay(network).is_encrypted() {
                 rules.port = port;

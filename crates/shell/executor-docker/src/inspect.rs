@@ -216,6 +216,15 @@ fn int32(value: Option<i64>) -> i32 {
 /// Returns the ports that the engine has published, sorted.
 fn published_ports(inspect: &ContainerInspectResponse) -> Vec<PortConfig> {
     let ports = inspect.network_settings.as_ref().and_then(|net| net.ports.as_ref());
+
+    // An engine may have that address as its default, which no new task would change.
+    let is_local =
+        |binding: &bollard::models::PortBinding| binding.host_ip.as_deref() == Some("127.0.0.1");
+    let asks_for_localhost = |key: &String| {
+        let all = inspect.host_config.as_ref().and_then(|host| host.port_bindings.as_ref());
+        all.and_then(|all| all.get(key)?.as_ref()).is_some_and(|asked| asked.iter().any(is_local))
+    };
+
     let mut list = Vec::new();
     for (key, bindings) in ports.into_iter().flatten() {
         let Some((target_port, protocol)) = parse_key(key) else {
@@ -227,7 +236,7 @@ fn published_ports(inspect: &ContainerInspectResponse) -> Vec<PortConfig> {
             let Some(Ok(published_port)) = binding.host_port.as_deref().map(str::parse) else {
                 continue;
             };
-            let is_on_localhost = binding.host_ip.as_deref() == Some("127.0.0.1");
+            let is_on_localhost = is_local(binding) && asks_for_localhost(key);
             let name = if is_on_localhost { types::service::LOCALHOST_PORT } else { "" };
             list.push(PortConfig {
                 name: name.to_owned(),

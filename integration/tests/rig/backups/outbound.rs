@@ -88,12 +88,17 @@ fn a_preview_is_cut_off_from_nodes_and_link_local_addresses_from_its_first_packe
     })?;
     assert_has(page, "served");
 
-    // The filter follows the node's addresses, and needs neither its daemon nor its firewall.
-    rig.on(1, &["ip", "address", "add", "198.18.200.1/32", "dev", "eth0"])?;
-    ensure!(reaches(&cluster, "shop_web", "198.18.200.1 8025")?);
-    cluster.wait("the new address to be closed", SLOW, |cluster| {
-        Ok((!reaches(cluster, "7-shop_web", "198.18.200.1 8025")?).then_some(()))
-    })?;
+    // The filter follows the nodes' addresses, and needs neither its daemon nor its firewall.
+    for host in [1, 2] {
+        let second = rig.address(100 + host);
+        rig.on(host, &["ip", "address", "add", &format!("{second}/32"), "dev", "eth0"])?;
+
+        let server = format!("{second} 8025");
+        ensure!(reaches(&cluster, "shop_web", &server)?);
+        cluster.wait("the new address to be closed", SLOW, |cluster| {
+            Ok((!reaches(cluster, "7-shop_web", &server)?).then_some(()))
+        })?;
+    }
 
     cluster.kill(0)?;
     cluster.rig()?.on(1, &["nft", "flush", "ruleset"])?;

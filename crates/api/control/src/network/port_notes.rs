@@ -55,7 +55,7 @@ fn describe_nodes(
     }
 
     let mut parts = Vec::new();
-    if !open.is_empty() {
+    if !open.is_empty() && asked.publish_mode == PublishMode::Ingress {
         parts.push(format!("on {}", node_names(state, &open)));
     }
     for address in nodes.elsewhere.iter().filter(|address| !address.is_loopback()) {

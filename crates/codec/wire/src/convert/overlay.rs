@@ -229,7 +229,11 @@ pub fn network_news(message: v1::NetworkNews) -> Result<Option<NetworkUpdate>> {
         Some(Payload::Encryption(news)) => NetworkUpdate::Encryption(news.try_into()?),
         Some(Payload::Senders(senders)) => {
             let subnets = senders.subnets.iter().map(|text| addr("senders.subnets", text));
-            NetworkUpdate::Senders(subnets.collect::<Result<_>>()?)
+            let accepted: overlay::Senders = subnets.collect::<Result<_>>()?;
+            let addresses =
+                senders.node_addresses.iter().map(|text| addr("senders.node_addresses", text));
+            let addresses: Vec<std::net::IpAddr> = addresses.collect::<Result<_>>()?;
+            NetworkUpdate::Senders(accepted.with_node_addresses(addresses))
         }
         Some(Payload::Left(network)) => NetworkUpdate::Left(id("left", &network)?),
         Some(Payload::Joined(joined)) => {
@@ -285,6 +289,7 @@ impl From<&NetworkUpdate> for v1::NetworkNews {
             NetworkUpdate::Encryption(news) => Payload::Encryption(news.into()),
             NetworkUpdate::Senders(senders) => Payload::Senders(v1::SendersChanged {
                 subnets: senders.subnets().iter().map(ToString::to_string).collect(),
+                node_addresses: senders.node_addresses().iter().map(ToString::to_string).collect(),
             }),
             NetworkUpdate::Left(network) => Payload::Left(network.to_string()),
         };

@@ -7296,6 +7296,9 @@ pub struct SendersChanged {
     /// All of them, in CIDR notation. Empty while some are unknown, and the node then accepts any.
     #[prost(string, repeated, tag = "1")]
     pub subnets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Every known address at which a node may answer, including the floating ones.
+    #[prost(string, repeated, tag = "2")]
+    pub node_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Names that the services of stacks keep on a network, also while they have no task.
 #[derive(Clone, PartialEq, ::prost::Message)]
