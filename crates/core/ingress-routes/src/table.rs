@@ -95,6 +95,9 @@ pub struct Entry {
     /// What no route to a URL may reach. It is empty unless there is such a route.
     #[serde(default)]
     pub cluster_ports: ClusterPorts,
+    /// The IDs of the routed tasks that are given up on nodes that are down. Their tunnels end.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub lost_tasks: BTreeSet<String>,
 }
 
 impl Entry {

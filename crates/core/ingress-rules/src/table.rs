@@ -14,10 +14,11 @@ use ingress_routes::{
     network,
 };
 use orchestrator::{Absence, absence};
+use overlay::lost_peers::is_given_up;
 use types::ingress::Ingress;
 use types::route::Route;
 use types::service::{UpdateOrder, UpdateState};
-use types::{NodeId, SecretBytes, Service, ServiceId, ServiceMode, ServiceSpec, Task};
+use types::{NodeId, NodeState, SecretBytes, Service, ServiceId, ServiceMode, ServiceSpec, Task};
 
 use super::served::{self, Served};
 use super::{
@@ -329,7 +330,18 @@ fn entry(state: &State, ingress: &Ingress, all_served: &[Served<'_>]) -> Entry {
         } else {
             ClusterPorts::default()
         },
+        lost_tasks: lost_tasks(state, all_served),
     }
+}
+
+fn lost_tasks(state: &State, all_served: &[Served<'_>]) -> BTreeSet<String> {
+    let routed: BTreeSet<_> = all_served.iter().map(|served| served.service.id).collect();
+    let down = state.nodes().iter().filter(|node| node.status.state == NodeState::Down);
+    down.flat_map(|node| state.tasks().on_node(node.id))
+        .filter(|task| task.service_id.is_some_and(|service| routed.contains(&service)))
+        .filter(|task| task.is_active() && is_given_up(state, task))
+        .map(|task| task.id.to_string())
+        .collect()
 }
 
 /// Lets other proxies reach the tasks of a service on one node, on the ports that `ports` returns.

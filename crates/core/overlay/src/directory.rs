@@ -32,6 +32,8 @@ pub struct DirectoryEntry {
     /// Whether its service's name leads to it only for want of a healthy task. It is then starting,
     /// or serves as a [last endpoint](cluster_state::State::last_endpoints).
     pub is_fallback: bool,
+    /// Whether its node is down, and it is no longer meant to run.
+    pub is_given_up: bool,
     /// Its name as a member of a set, which leads to it whatever its health; empty for other tasks.
     pub member: String,
     /// Whether its spec sets upstream DNS servers.

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | is on a node that is down | stay for [`DOWN_MAX`], and then get [`Check::End`] |
 //! | has a new owner, or its node is back | get [`Check::Probe`] until the owner serves |
-//! | has no owner any more | get [`Check::End`] |
+//! | is given up, or has no owner any more | get [`Check::End`] |
 //!
 //! Neither check ends a connection that works. See "Connections to lost tasks" in
 //! `design/networks.md`.
@@ -18,10 +18,12 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::State;
 use types::service::Protocol;
-use types::{NetworkId, NodeId, TaskId};
+use types::{NetworkId, NodeId, NodeState, Task, TaskId};
 
 use crate::diff::differences;
+use crate::mesh::Mesh;
 use crate::node_networks::NodeNetworks;
 
 /// How long the connections to a task outlast its node, and how long they wait for a successor.
@@ -35,6 +37,12 @@ const RETURN_TIME: Duration = Duration::from_secs(120);
 
 /// The number of final checks. Each sends single packets, which may be lost.
 const REPEATS: u8 = 3;
+
+/// Returns whether a task is no longer meant to run, and its node is down.
+pub fn is_given_up(view: &State, task: &Task) -> bool {
+    let node = task.node_id.and_then(|id| view.nodes().get(id));
+    !task.is_runnable() && node.is_some_and(|node| node.status.state == NodeState::Down)
+}
 
 /// The far end of connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +75,7 @@ struct Suspect {
 /// Who has a [`RemoteEnd`] now.
 enum Owner {
     Nobody,
-    Down,
+    Down { is_given_up: bool },
     Starting,
     Serving,
 }
@@ -105,7 +113,7 @@ impl Round {
         let end = RemoteEnd::Task(network, address);
         let in_full_round = || match owner_of(self.all_of.as_ref()?, end) {
             Owner::Nobody => Some(Check::End),
-            Owner::Down => None,
+            Owner::Down { .. } => None,
             Owner::Starting | Owner::Serving => Some(Check::Probe),
         };
         self.checks.get(&end).copied().or_else(in_full_round)
@@ -163,7 +171,7 @@ impl LostPeers {
 
         self.suspects.retain(|end, suspect| {
             let owner = owner_of(known, *end);
-            if matches!(owner, Owner::Down) {
+            if matches!(owner, Owner::Down { .. }) {
                 self.absent.extend(node_of(known, *end).map(|node| (node, now)));
             }
             round.checks.extend(suspect.check(*end, &owner, now).map(|check| (*end, check)));
@@ -181,11 +189,11 @@ impl Suspect {
     fn check(&mut self, end: RemoteEnd, owner: &Owner, now: Duration) -> Option<Check> {
         let is_overdue = now.saturating_sub(self.since) >= DOWN_MAX;
         let check = match (owner, end) {
-            (Owner::Down, _) => {
+            (Owner::Down { is_given_up }, _) => {
                 self.final_checks = 0;
                 let is_rested =
                     self.checked_at.is_none_or(|at| now.saturating_sub(at) >= DOWN_CHECK_PERIOD);
-                if !is_overdue || !is_rested {
+                if !(is_overdue || *is_given_up) || !is_rested {
                     return None;
                 }
                 self.checked_at = Some(now);
@@ -289,25 +297,32 @@ fn node_of(networks: &NodeNetworks, end: RemoteEnd) -> Option<NodeId> {
 }
 
 fn owner_of(networks: &NodeNetworks, end: RemoteEnd) -> Owner {
-    let is_up_and_serves = match end {
+    match end {
         RemoteEnd::Task(network, address) => {
-            let entry = networks.networks.get(&network).and_then(|all| all.entries.get(&address));
-            entry.map(|entry| (entry.answers_probes, entry.serves))
+            match networks.networks.get(&network).and_then(|all| all.entries.get(&address)) {
+                None => Owner::Nobody,
+                Some(entry) if !entry.answers_probes => {
+                    Owner::Down { is_given_up: entry.is_given_up }
+                }
+                Some(entry) if entry.serves => Owner::Serving,
+                Some(_) => Owner::Starting,
+            }
         }
         RemoteEnd::Published(_, port) => {
-            node_of(networks, end).zip(networks.mesh.as_ref()).and_then(|(node, mesh)| {
-                let backends = mesh.backends.values().filter(|backend| backend.node == node);
-                let mut ports = backends.flat_map(|backend| backend.ports());
-                ports.find(|it| (it.protocol, it.published_port) == (Protocol::Tcp, port))?;
-                Some((mesh.nodes.get(&node)?.answers_probes, true))
-            })
+            let on_node = node_of(networks, end).zip(networks.mesh.as_deref());
+            on_node.map_or(Owner::Nobody, |(node, mesh)| owner_of_port(mesh, node, port))
         }
-    };
-
-    match is_up_and_serves {
-        None => Owner::Nobody,
-        Some((false, _)) => Owner::Down,
-        Some((true, false)) => Owner::Starting,
-        Some((true, true)) => Owner::Serving,
     }
+}
+
+/// A task that is given up has left the mesh.
+fn owner_of_port(mesh: &Mesh, node: NodeId, port: u32) -> Owner {
+    let backends = mesh.backends.values().filter(|backend| backend.node == node);
+    let mut ports = backends.flat_map(|backend| backend.ports());
+    if !ports.any(|it| (it.protocol, it.published_port) == (Protocol::Tcp, port)) {
+        return Owner::Nobody;
+    }
+
+    let is_up = mesh.nodes.get(&node).is_some_and(|node| node.answers_probes);
+    if is_up { Owner::Serving } else { Owner::Down { is_given_up: false } }
 }

@@ -15,6 +15,7 @@ use crate::data_path::{answers_probes, host_of, serves};
 use crate::default_ports::{self, ScopedEndpoint};
 use crate::diff::{differences, put};
 use crate::last_endpoints::LastEndpoints;
+use crate::lost_peers::is_given_up;
 
 /// The state of the routing mesh. Every participating node has a full copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,8 +120,7 @@ impl Backend {
         let node = task.node_id?;
 
         // The other nodes end the connections to a lost task when it leaves the mesh.
-        let record = view.nodes().get(node);
-        if !task.is_runnable() && record.is_some_and(|it| it.status.state == NodeState::Down) {
+        if is_given_up(view, task) {
             return None;
         }
 
@@ -135,6 +135,7 @@ impl Backend {
             }
         }
 
+        let record = view.nodes().get(node);
         let is_last = last_endpoints.contains(task) && record.is_some_and(|n| !n.blocks_mesh());
         Some(Self {
             node,

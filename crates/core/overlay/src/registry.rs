@@ -428,6 +428,7 @@ impl Member {
             virtual_ip,
             serves: self.serves(),
             is_fallback: self.is_fallback(),
+            is_given_up: self.is_given_up(),
             member: member_name(task).unwrap_or_default(),
             has_nameservers: nameservers.is_some_and(|dns| !dns.nameservers.is_empty()),
             hostname: self.hostname.to_string(),
@@ -480,6 +481,10 @@ impl Member {
         self.is_last_endpoint || (self.at.is_up && serves(&self.task))
     }
 
+    fn is_given_up(&self) -> bool {
+        !self.at.is_up && !self.task.is_runnable()
+    }
+
     fn is_fallback(&self) -> bool {
         let task = &self.task;
         let labels = &task.service_annotations().labels;
@@ -500,6 +505,7 @@ impl PartialEq for Member {
             && self.container() == other.container()
             && self.serves() == other.serves()
             && self.is_fallback() == other.is_fallback()
+            && self.is_given_up() == other.is_given_up()
             && Attachment::of(&self.task) == Attachment::of(&other.task)
     }
 }

@@ -476,6 +476,7 @@ fn dummy_network() -> NodeNetworks {
         virtual_ip: Some(Ipv4Addr::new(192, 0, 2, 2)),
         serves: true,
         is_fallback: false,
+        is_given_up: false,
         member: String::new(),
         has_nameservers: false,
         hostname: String::new(),

@@ -327,7 +327,8 @@ async fn attempt(
     let end = match (&endpoint.link, &held) {
         (_, (_, Some(lease))) => lease.stream_end(),
         (Some(link), _) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
-            StreamEnd::LinkFailure(link.monitor())
+            let task = endpoint.task.clone();
+            StreamEnd::TaskLost { monitor: link.monitor(), task, views: proxy.changes() }
         }
         _ => StreamEnd::Never,
     };

@@ -15,6 +15,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use ingress_routes::Cause;
 use tokio::io::copy_bidirectional;
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::io::{InspectReader, InspectWriter};
 use tokio_util::sync::CancellationToken;
@@ -22,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use crate::body::{self, Body};
 use crate::headers;
 use crate::hop::LinkMonitor;
+use crate::state::View;
 
 /// A stream that carries nothing for this long is idle.
 const IDLE_TIME: Duration = Duration::from_millis(500);
@@ -29,8 +31,12 @@ const IDLE_TIME: Duration = Duration::from_millis(500);
 /// When the proxy itself ends an event stream or a tunnel.
 pub(crate) enum StreamEnd {
     Never,
-    /// When the task's node no longer answers.
-    LinkFailure(Arc<LinkMonitor>),
+    /// When the task's node no longer answers, or a table lists the task as lost.
+    TaskLost {
+        monitor: Arc<LinkMonitor>,
+        task: String,
+        views: watch::Receiver<Option<Arc<View>>>,
+    },
     /// As soon as the stream is idle after this token was canceled.
     IdleAfter(CancellationToken),
 }
@@ -59,7 +65,17 @@ impl StreamEnd {
     async fn reached(self, progress: Progress) {
         match self {
             Self::Never => std::future::pending().await,
-            Self::LinkFailure(monitor) => monitor.failed().await,
+            Self::TaskLost { monitor, task, mut views } => {
+                let lists_task = |view: &Option<Arc<View>>| {
+                    let entry = view.as_ref().and_then(|view| view.table.entry.as_ref());
+                    entry.is_some_and(|entry| entry.lost_tasks.contains(&task))
+                };
+                let is_listed = async { views.wait_for(lists_task).await.is_ok() };
+                tokio::select! {
+                    () = monitor.failed() => {}
+                    true = is_listed => {}
+                }
+            }
             Self::IdleAfter(token) => {
                 token.cancelled().await;
                 progress.idle().await;

@@ -2,6 +2,8 @@
 
 hold.py FILE PORT                  accepts connections
 hold.py FILE PORT ADDRESS COUNT    opens them
+
+A connection to port 80 asks for a WebSocket.
 """
 
 import os
@@ -11,6 +13,8 @@ import socket
 import sys
 import time
 
+UPGRADE = "Connection: upgrade\r\nUpgrade: websocket\r\n\r\n"
+
 file, port, *call = sys.argv[1:]
 resource.setrlimit(resource.RLIMIT_NOFILE, (12_000, 12_000))
 selector = selectors.DefaultSelector()
@@ -18,7 +22,11 @@ listener, ended = None, 0
 
 if call:
     for _ in range(int(call[1])):
-        selector.register(socket.create_connection((call[0], int(port)), 30), selectors.EVENT_READ)
+        connection = socket.create_connection((call[0], int(port)), 30)
+        if port == "80":
+            connection.sendall(f"GET / HTTP/1.1\r\nHost: db.internal\r\n{UPGRADE}".encode())
+            assert b" 101 " in connection.recv(4096)
+        selector.register(connection, selectors.EVENT_READ)
 else:
     listener = socket.create_server(("", int(port)), backlog=4096)
     selector.register(listener, selectors.EVENT_READ)

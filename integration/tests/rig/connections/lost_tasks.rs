@@ -11,6 +11,10 @@ use crate::support::{SOON, cluster, service};
 
 const SLOW: Duration = Duration::from_secs(120);
 
+/// Grants a WebSocket, and then stays silent.
+const UPGRADE: &str = "read line; \
+    printf 'HTTP/1.1 101 x\\r\\nUpgrade: websocket\\r\\nConnection: upgrade\\r\\n\\r\\n'; cat >/dev/null";
+
 /// Where `hold.py` runs.
 #[derive(Clone, Copy)]
 enum Place {
@@ -21,15 +25,19 @@ enum Place {
     Outside,
 }
 
-/// Starts `web` and `db`, which publishes port 7000.
+/// Starts `web` and `db`, which publishes port 7000 and has a route.
 fn deploy(cluster: &Cluster, db_constraint: &str) -> Result<()> {
     ctl(cluster, 0, "network create front")?.ok()?;
+    ctl(cluster, 0, "ingress enable")?.ok()?;
     file(cluster, "hold.py", include_str!("hold.py"))?;
 
     let constraint = format!("--constraint={db_constraint}");
     let idle = ["sleep", "900"];
     service(cluster, 0, "web", &["--network=front", "--constraint=node.role==manager"], &idle)?;
-    service(cluster, 0, "db", &["--network=front", "--publish=7000:7000", &constraint], &idle)
+
+    let route = "--route=db.internal:7080,scheme=http";
+    let flags = ["--network=front", "--publish=7000:7000", route, &constraint];
+    service(cluster, 0, "db", &flags, &["nc", "-ll", "-p", "7080", "-e", "sh", "-c", UPGRADE])
 }
 
 /// Starts `hold.py`, and waits until it listens or has its connections.
@@ -64,7 +72,7 @@ fn wait_counts(cluster: &Cluster, limit: Duration, expected: &[(&str, &str)]) ->
     })
 }
 
-/// Connects the two tasks in both directions, and a visitor to `db`.
+/// Connects the two tasks in both directions, and two visitors to `db`.
 fn connect(cluster: &Cluster, through_virtual_ip: usize) -> Result<()> {
     let address = |name: &str| {
         let ask = format!("nslookup -type=a {name} | grep -o '10[.].*'");
@@ -77,12 +85,15 @@ fn connect(cluster: &Cluster, through_virtual_ip: usize) -> Result<()> {
     hold(cluster, Place::Web, "by-name", &many)?;
     hold(cluster, Place::Web, "by-address", &format!("7000 {} 1", address("tasks.db")?))?;
     hold(cluster, Place::Db, "from-db", &format!("7000 {} 1", address("web")?))?;
-    hold(cluster, Place::Outside, "visitor", &format!("7000 {} 1", cluster.rig()?.address(1)))
+
+    let entry = cluster.rig()?.address(1);
+    hold(cluster, Place::Outside, "visitor", &format!("7000 {entry} 1"))?;
+    hold(cluster, Place::Outside, "websocket", &format!("80 {entry} 1"))
 }
 
 /// The ends that are not on the node of `db`, if each has these numbers.
-fn survivors(counts: &str) -> [(&str, &str); 4] {
-    ["at-web", "by-name", "by-address", "visitor"].map(|name| (name, counts))
+fn survivors(counts: &str) -> [(&str, &str); 5] {
+    ["at-web", "by-name", "by-address", "visitor", "websocket"].map(|name| (name, counts))
 }
 
 #[test]

@@ -7375,6 +7375,9 @@ pub struct NetworkEntry {
     /// The ports that it listens on, for SRV records. Only names, protocols and target ports are set.
     #[prost(message, repeated, tag = "980")]
     pub ports: ::prost::alloc::vec::Vec<super::super::docker::swarmkit::v1::PortConfig>,
+    /// Whether its node is down, and it is no longer meant to run.
+    #[prost(bool, tag = "981")]
+    pub is_given_up: bool,
 }
 /// The ports that every node opens, and the tasks behind them.
 #[derive(Clone, PartialEq, ::prost::Message)]

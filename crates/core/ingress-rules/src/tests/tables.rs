@@ -46,6 +46,18 @@ fn served(world: &World) -> Vec<String> {
 }
 
 #[test]
+fn a_task_is_listed_as_lost_once_it_is_given_up_on_a_node_that_is_down() {
+    let (mut world, task) = running(&["a.test:80"]);
+    world.mark_node(2, types::NodeState::Down);
+    assert!(entry(&world).lost_tasks.is_empty());
+
+    world.edit_task(task, |task| task.desired_state = TaskState::Shutdown);
+    assert_eq!(entry(&world).lost_tasks, [task.to_string()].into());
+    world.mark_node(2, types::NodeState::Ready);
+    assert!(entry(&world).lost_tasks.is_empty());
+}
+
+#[test]
 fn only_entry_nodes_get_routes_and_keys_and_each_node_opens_only_its_own_tasks() {
     let (mut world, task) = running(&["a.test:8000,certificate=tls", "b.test:8000"]);
     world.add_secret("tls", "private key");

@@ -167,3 +167,25 @@ fn a_new_session_checks_every_connection() {
     assert_eq!(round.check_of(watcher.front, ip("10.0.0.77")), Some(End));
     assert_eq!(watcher.checks_during(60), (vec![Probe; 2], vec![]));
 }
+
+#[test]
+fn a_task_that_is_given_up_without_a_successor_is_not_awaited() {
+    let mut harness = Harness::new();
+    harness.run(1, "worker", HERE, &[0], None);
+    harness.run(2, "queue", THERE, &[0], None);
+    let mut subscription = NodeSubscription::new(node(HERE));
+    let mut known = NodeNetworks::new(node(HERE));
+    let mut peers = LostPeers::default();
+    let mut check = |harness: &Harness| {
+        sync(&mut subscription, &harness.registry, &mut known);
+        peers.observe(&known, Duration::ZERO);
+        peers.round(Duration::ZERO).check_of(harness.networks[0].id, PEER)
+    };
+
+    harness.set_node(THERE, NodeState::Down, "192.0.2.2");
+    assert_eq!(check(&harness), None);
+
+    let task = TaskId::from_u128(2).unwrap();
+    harness.apply(Action::Desire { task, state: TaskState::Shutdown });
+    assert_eq!(check(&harness), Some(End));
+}

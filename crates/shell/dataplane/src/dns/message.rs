@@ -235,6 +235,7 @@ mod tests {
             virtual_ip: None,
             serves: true,
             is_fallback: false,
+            is_given_up: false,
             member: String::new(),
             has_nameservers: service == "own",
             hostname: String::new(),

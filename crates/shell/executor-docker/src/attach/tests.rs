@@ -88,6 +88,7 @@ impl Managers {
                 virtual_ip: None,
                 serves: true,
                 is_fallback: false,
+                is_given_up: false,
                 member: String::new(),
                 has_nameservers: false,
                 hostname: String::new(),

@@ -117,6 +117,18 @@ async fn full_http2_connections_to_a_task_block_no_request() {
 }
 
 #[tokio::test]
+async fn a_tunnel_ends_as_soon_as_its_task_is_given_up() {
+    let mut pair = Pair::new().await;
+    let (mut tunnel, _) = pair.upgrade("websocket").await;
+    pair.edit(|entry| entry.lost_tasks = ["other".to_owned()].into());
+    tunnel.write_u8(7).await.unwrap();
+    assert_eq!(tunnel.read_u8().await.unwrap(), 7);
+
+    pair.edit(|entry| entry.lost_tasks = ["a", "b"].map(str::to_owned).into());
+    assert!(timeout(TEST_TIMEOUT, tunnel.read_u8()).await.unwrap().is_err());
+}
+
+#[tokio::test]
 #[ignore = "soak: waits for pings to time out"]
 async fn a_tunnel_ends_when_its_node_falls_silent() {
     let mut pair = Pair::new().await;
