@@ -211,14 +211,11 @@ fn a_running_project_is_converted_grows_and_survives_its_machine() -> Result<()>
     ensure!(!log.contains("discarding what was copied"), "an import has copied everything");
     assert_has(shop.compose(THE_LINE, "up -d")?.err, "up to date");
 
-    // A growth replaces no task.
+    // An import that is larger than the volume meets no full disk, and the growth replaces no task.
     let containers = shop.containers_on_first_node()?;
-    shop.run_in("web", "fallocate -l 4G /uploads/video")?;
-    shop.cluster.wait("the volume to grow", SLOW, |_| {
-        let kibibytes = shop.run_in("web", "df -kP /uploads | awk 'END {print $2}'")?;
-        Ok((kibibytes.parse::<u64>()? > 9 << 20).then_some(()))
-    })?;
-    assert_has(ctl(&shop.cluster, 2, "volume replication ls")?.ok()?, "10G (grows)");
+    let kibibytes = shop.run_in("web", "df -kP /uploads | awk 'END {print $2}'")?;
+    ensure!(kibibytes.parse::<u64>()? <= 1 << 20, "the volume has {kibibytes} KiB already");
+    shop.run_in("web", "dd if=/dev/zero of=/uploads/video bs=1M count=1200 && rm /uploads/video")?;
     shop.await_writes()?;
     assert_eq!(shop.containers_on_first_node()?, containers);
 

@@ -1,6 +1,7 @@
 //! The ext4 file system of a replication group, and the mounts of its directories.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, umount2};
@@ -82,6 +83,26 @@ impl FileSystem {
         // Without `-w`, a device that is not writable would be mounted read-only.
         let options = format!("-o{MOUNT_OPTIONS}");
         programs.run("mount", &[&"-w", &"-text4", &options, &self.device, dir]).await.map(drop)
+    }
+
+    /// Limits what programs can write ahead of the device, or ends that limit. Otherwise an import
+    /// fills the file system at the speed of the memory, sooner than it can grow. Kernels before 6.2
+    /// have no such limit, and any kernel refuses one that is above its own.
+    pub(crate) fn limit_unwritten_bytes(&self, limit: Option<u64>) {
+        let Ok(number) = self.device.metadata().map(|found| found.rdev()) else {
+            return;
+        };
+        let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));
+        let set = |name: &str, value: u64| {
+            fs::write(format!("/sys/class/bdi/{major}:{minor}/{name}"), value.to_string())
+        };
+
+        let is_limited = limit.is_some_and(|bytes| {
+            set("max_bytes", bytes).and_then(|()| set("strict_limit", 1)).is_ok()
+        });
+        if !is_limited {
+            let _the_kernel_may_lack_them = set("max_ratio", 100).and(set("strict_limit", 0));
+        }
     }
 
     pub(crate) async fn grow(&self, programs: &Programs) -> Result<()> {

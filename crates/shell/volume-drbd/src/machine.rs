@@ -134,9 +134,13 @@ impl Machine {
             Work::Format => volumes.file_system.format(programs).await,
             Work::Mount => {
                 self.imports.forget();
+                volumes.file_system.limit_unwritten_bytes(unwritten_max(&job.spec));
                 self.damage.repair_and_mount(&volumes.file_system, programs).await
             }
-            Work::GrowFileSystem => volumes.file_system.grow(programs).await,
+            Work::GrowFileSystem => {
+                volumes.file_system.limit_unwritten_bytes(unwritten_max(&job.spec));
+                volumes.file_system.grow(programs).await
+            }
             Work::Unmount => volumes.unmount().await,
             Work::Guard(name) => volumes.guard(name).await,
             Work::Bind(name) => volumes.bind(name).await,
@@ -150,6 +154,11 @@ impl Machine {
             Work::Delete(name) => volumes.delete(name).await,
         }
     }
+}
+
+/// Returns how much a group that grows may have in memory alone: a small part of its free third.
+fn unwritten_max(spec: &GroupSpec) -> Option<u64> {
+    spec.grows().then_some(spec.size / 16)
 }
 
 fn file_system(dirs: &CopyDirs, index: u32) -> FileSystem {
