@@ -352,7 +352,7 @@ pub(crate) fn check_node_removal(state: &State, node: &types::Node) -> Result<()
         return Ok(());
     };
 
-    super::refuse(
+    refuse(
         &format!("the node keeps the removed volume {}, which can be undeleted", record.volume),
         &format!("{}; to give up those of this node, use --force", types::removal::LIST_HINT),
     )
