@@ -74,6 +74,7 @@ pub(super) fn of(state: &State, release: &Release) -> pb::Release {
         notes: [
             notes(state, release),
             Vec::from_iter(data::advice(state, release)),
+            Vec::from_iter(super::replaced_files::note(state, release)),
             release.consequences.clone(),
         ]
         .concat(),

@@ -171,6 +171,31 @@ fn a_rollback_fails_if_a_service_was_updated_after_its_preview() {
 }
 
 #[test]
+fn files_that_a_rollback_leaves_in_a_volume_are_a_note_or_need_consent() {
+    let mut shop = Shop::new();
+    shop.deploy(&[spec("web", "app:1")]);
+    let labels = [
+        (STACK_LABEL, "shop"),
+        (replaced_files::RELEASE_LABEL, "2"),
+        (replaced_files::VOLUME_LABEL, "shop_html"),
+    ];
+    let annotations = Annotations {
+        labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        ..Annotations::named("shop_html.replaced1")
+    };
+    let record = types::ConfigSpec { annotations, data: [1].into(), templating: None };
+    shop.edit(&ADMIN, |draft, entropy| control::config::create(draft, record, entropy)).unwrap();
+
+    let notes = shop.deploy(&[spec("web", "broken")]).notes.concat();
+    assert!(notes.contains("still in their volumes"), "{notes}");
+
+    let request = pb::RollbackReleaseRequest { number: 1, ..<_>::default() };
+    let refused = shop.send_rollback(request.clone()).unwrap_err().to_string();
+    assert!(refused.starts_with("volume shop_html keeps the files"), "{refused}");
+    shop.send_rollback(pb::RollbackReleaseRequest { restores_files: true, ..request }).unwrap();
+}
+
+#[test]
 fn the_label_that_accepts_a_rollback_keeps_its_target() {
     let mut shop = Shop::new();
     shop.deploy(&db("db:1", "data"));
