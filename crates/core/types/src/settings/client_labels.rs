@@ -111,6 +111,8 @@ pub static CLIENT_LABELS: &[ClientLabel] = &[
     // It only raises a problem.
     row("swarmctl.project-replicated", &[Service], &[Client], &[Leader], Deployer),
     row("swarmctl.pulled", &[Config], &[Client], &[Client], Deployer),
+    row("swarmctl.replaced-by", &[Config], &[Client], &[Client, Leader], Deployer),
+    row("swarmctl.replaced-in", &[Config], &[Client], &[Client, Leader], Deployer),
     // Both concern only the volumes that the service itself uses.
     row("swarmctl.replicated", &[Service], &[User, Client], &[Client, Leader], Deployer),
     row("swarmctl.replicated-except", &[Service], &[Client], &[Leader], Deployer),
