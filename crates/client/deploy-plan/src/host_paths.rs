@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::claim::{Copies, PIN_LABEL};
 use types::container::{Mount, MountKind};
 use types::host_path::probe::Content;
-use types::{Labels, Node, NodeId, ServiceSpec, host_path};
+use types::{Labels, Node, NodeId, NodeState, ServiceSpec, host_path};
 use wire::swarm::v1::{LocalVolume, VolumeLocation};
 
 use crate::planner::Draft;
@@ -54,10 +54,12 @@ impl HostPathCopy {
     }
 }
 
-/// Asks the nodes, warns of the paths that tasks may not find, and returns the copies to record.
+/// Asks the nodes, warns of the paths that tasks may not find, and returns the copies to record. A
+/// path whose data may be on a node that is down is added to `harms`.
 pub(crate) fn find_copies(
     draft: &Draft<'_>,
     facts: Facts<'_>,
+    harms: &mut Vec<String>,
     notes: &mut Notes,
 ) -> Result<Vec<HostPathCopy>> {
     if !draft.request.options.is_compose() {
@@ -82,6 +84,7 @@ pub(crate) fn find_copies(
     for warning in warnings {
         notes.warn(warning);
     }
+    harms.extend(survey.harms(&probes));
     Ok(copies)
 }
 
@@ -185,6 +188,24 @@ impl<'a> Survey<'a> {
         let unclaimed = self.unclaimed.values().map(|unclaimed| unclaimed.path);
         let paths: BTreeSet<_> = unclaimed.chain(self.unpinned.keys().copied()).collect();
         paths.into_iter().collect()
+    }
+
+    /// Describes the paths that would be pinned empty, although a node that is down may have data.
+    fn harms(&self, answers: &Probes) -> Vec<String> {
+        let mut harms = Vec::new();
+        for (&volume, &UnclaimedPath { path, .. }) in &self.unclaimed {
+            let mut found = NodesByContent::at_path(path, self.nodes.iter(), answers);
+            found.silent.retain(|node| node.status.state == NodeState::Down);
+
+            let is_known = locations(self.volumes, volume).next().is_some();
+            if found.data.is_empty() && !found.silent.is_empty() && !is_known {
+                let nodes = describe_nodes(&found.silent);
+                harms.push(format!(
+                    "{path} starts empty, although its data may be on the unavailable {nodes}"
+                ));
+            }
+        }
+        harms
     }
 
     /// Returns the copies to record, and warnings. `is_here` says whether the machine that deploys

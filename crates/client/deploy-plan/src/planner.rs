@@ -157,7 +157,8 @@ fn conclude(mut draft: Draft<'_>, facts: Facts<'_>, notes: &mut Notes) -> Result
     let request = draft.request;
     let cluster = facts.cluster;
 
-    let host_paths = host_paths::find_copies(&draft, facts, notes)?;
+    let mut of_paths = Vec::new();
+    let host_paths = host_paths::find_copies(&draft, facts, &mut of_paths, notes)?;
     if let Some(old_project) = &request.take_over {
         take_over::replace(&mut draft, old_project, cluster, notes)?;
     }
@@ -187,6 +188,7 @@ fn conclude(mut draft: Draft<'_>, facts: Facts<'_>, notes: &mut Notes) -> Result
     let edits = left_out.map(|seed| format!("your edits of {} are left out", seed.shown));
     plan.harms.of_leader.clone_from(&draft.harms);
     plan.harms.of_client = edits.chain(request.emptied.iter().cloned()).collect();
+    plan.harms.of_client.extend(of_paths);
     plan.harms.of_client.extend_from_slice(&request.differing_files);
     plan.harms.of_client.extend(added_keys::harms(&draft, &plan.steps));
 

@@ -4,7 +4,7 @@ use cluster_state::{Record, State};
 use types::container::{Mount, MountKind};
 use types::{ServiceSpec, TaskState, image_volume};
 use volume_claims::continuity::{
-    holds_data, is_same_data, mount_at, mounts_data, mounts_of, node_path,
+    holds_data, is_plain_anonymous, is_same_data, mount_at, mounts_data, mounts_of, node_path,
 };
 use volume_claims::{ImageData, default_backups, stock_engines};
 
@@ -196,7 +196,7 @@ pub(super) fn image_volumes(state: &State, spec: Option<&ServiceSpec>) -> Vec<Im
         let hides_it = |mount: &Mount| {
             name.is_at(&mount.target)
                 && !mount.source.starts_with(&prefix)
-                && !mount.is_writable_anonymous_volume()
+                && !is_plain_anonymous(mount)
         };
         if !mounts_of(spec).iter().any(hides_it) {
             let target = name.target().unwrap_or_else(|| "a path of the image".to_owned());

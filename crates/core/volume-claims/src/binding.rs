@@ -11,10 +11,10 @@ use cluster_state::State;
 use types::claim::FIRST_NODE_LABEL;
 use types::{NodeId, Task};
 
+use crate::member_copies;
 use crate::mounts::{VolumeUse, uses};
 use crate::path_nodes::{last_node_with, path_nodes};
 use crate::unpinned::{earlier_writers, last_node};
-use crate::{member_copies, stock_engines};
 
 /// The nodes that a task's volumes require or prefer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Binding {
     /// The nodes that the task returns to while they are available, best first.
     pub preferred: Vec<NodeId>,
     /// The nodes that can also run the services that must follow the task to its new volumes, or
-    /// that can keep the volumes of its image. `None` if all nodes can. Never empty.
+    /// `None` if there are no such services. Never empty.
     pub common: Option<BTreeSet<NodeId>>,
 }
 
@@ -222,7 +222,6 @@ pub fn binding(
     }
 
     require_paths(view, task, &mut binding)?;
-    binding.common = stock_engines::keeping_nodes(view, task);
     Ok(binding)
 }
 

@@ -20,8 +20,8 @@ use types::{ServiceSpec, image_volume};
 
 pub(crate) use self::data::subpath;
 pub use self::data::{
-    Place, holds_data, is_same_data, mount_at, mounts_data, mounts_of, node_path, writes,
-    written_mounts, written_places,
+    Place, holds_data, is_plain_anonymous, is_same_data, mount_at, mounts_data, mounts_of,
+    node_path, writes, written_mounts, written_places,
 };
 pub use self::protection::{Protection, keep_protection};
 

@@ -13,7 +13,7 @@ use types::{
 };
 
 use crate::binding::holders;
-use crate::continuity::mounts_of;
+use crate::continuity::{is_plain_anonymous, mounts_of};
 use crate::copies::FIRST_COPY;
 use crate::image_data::{ImageData, asks_for_replication};
 use crate::keeper::had_container;
@@ -98,8 +98,7 @@ pub fn filled_image_volumes<'a>(view: &'a State, spec: &ServiceSpec) -> Vec<&'a 
 
 /// Whether a name is that of an image volume, and no mount of the spec takes its place.
 pub(crate) fn is_mounted(spec: &ServiceSpec, volume: &str) -> bool {
-    // The node names an anonymous volume of the spec like one of the image.
-    let mut mounts = mounts_of(spec).iter().filter(|mount| !mount.is_writable_anonymous_volume());
+    let mut mounts = mounts_of(spec).iter().filter(|mount| !is_plain_anonymous(mount));
     image_volume::parse(volume).is_some_and(|name| !mounts.any(|mount| name.is_at(&mount.target)))
 }
 

@@ -127,8 +127,10 @@ fn check_known(
         return Ok(());
     }
 
+    // A node that is down may be the only one with the files.
+    let is_found = allowed.iter().any(|node| has_files(view, node.id, path) == Some(true));
     let silent = allowed.iter().find(|node| {
-        node.status.state == NodeState::Ready
+        (node.status.state == NodeState::Ready || !is_found)
             && node.has(Capability::PathReports)
             && view.inventories().contains(node.id)
             && has_files(view, node.id, path).is_none()

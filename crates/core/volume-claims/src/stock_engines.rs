@@ -8,7 +8,7 @@ use cluster_state::State;
 use types::level::WAITING_TASKS;
 use types::{Node, NodeId, ServiceMode, ServiceSpec, Task, host_path, image_volume};
 
-use crate::continuity::mounts_of;
+use crate::continuity::{is_plain_anonymous, mounts_of};
 use crate::databases::{data_directories, runs_server};
 use crate::image::{filled_image_volumes, is_mounted};
 use crate::keeper::had_container;
@@ -25,9 +25,9 @@ pub(crate) fn unnamed_data(spec: &ServiceSpec) -> Option<String> {
         return None;
     }
 
-    let anonymous = mounts_of(spec).iter().find(|mount| {
-        mount.is_writable_anonymous_volume() && !host_path::is_disposable(&mount.target)
-    });
+    let anonymous = mounts_of(spec)
+        .iter()
+        .find(|mount| is_plain_anonymous(mount) && !host_path::is_disposable(&mount.target));
     if let Some(mount) = anonymous {
         return Some(mount.target.clone());
     }
@@ -53,23 +53,17 @@ fn path_of_image(view: &State, spec: &ServiceSpec) -> Option<String> {
         .find(|path| !host_path::is_disposable(path))
 }
 
-/// Returns the nodes that can keep a task's data, if it has some that a stock engine would drop,
-/// and one of those nodes can take it.
-pub(crate) fn keeping_nodes(view: &State, task: &Task) -> Option<BTreeSet<NodeId>> {
+/// Returns the nodes that can keep a task's data, if it has some that a stock engine would drop.
+pub fn keeping_nodes(view: &State, task: &Task) -> Option<BTreeSet<NodeId>> {
     let spec = &task.service_spec;
-    if view.feature_level() < WAITING_TASKS
-        || !view.nodes().iter().any(|node| is_stock_engine(node))
-    {
+    let has_stock_engine = || view.nodes().iter().any(|node| is_stock_engine(node));
+    if view.feature_level() < WAITING_TASKS || !has_stock_engine() {
         return None;
     }
     unnamed_data(spec).or_else(|| path_of_image(view, spec))?;
 
-    let nodes: BTreeSet<_> = (view.nodes().iter())
-        .filter(|node| !is_stock_engine(node) && node.accepts_tasks())
-        .filter(|node| constraint::constraints_hold(node, &spec.task))
-        .map(|node| node.id)
-        .collect();
-    (!nodes.is_empty()).then_some(nodes)
+    let others = view.nodes().iter().filter(|node| !is_stock_engine(node));
+    Some(others.map(|node| node.id).collect())
 }
 
 /// Data that the next task of a service will not get.

@@ -88,7 +88,7 @@ fn cause_of_wait(state: &State, task: &Task) -> Option<CauseOfWait> {
             let hint = remedy_for_required_node(state, &required);
             Some(CauseOfWait { volume: required.volume, hint })
         }
-        Err(VolumeConflict::NoNodeForMember { .. } | VolumeConflict::UnknownPath { .. }) => None,
+        Err(VolumeConflict::NoNodeForMember { .. }) => None,
         Err(conflict) => Some(CauseOfWait {
             volume: conflict.volume().to_owned(),
             hint: on_conflict(state, &conflict),
@@ -178,7 +178,11 @@ pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
         VolumeConflict::Ambiguous(_) => format!("select the copy to use with {pin}"),
         VolumeConflict::NoCommonNode(_) => "let one node satisfy all of these services".to_owned(),
         VolumeConflict::NoNodeForMember { .. } => "add a node, or run fewer members".to_owned(),
-        VolumeConflict::UnknownPath { .. } => "try again in a few seconds".to_owned(),
+        VolumeConflict::UnknownPath { node: None, .. } => "let that service start".to_owned(),
+        VolumeConflict::UnknownPath { node: Some(node), .. } => format!(
+            "a node answers within seconds if it is up and its engine lists its volumes; to start \
+             without it, add the constraint node.id!={node}"
+        ),
         VolumeConflict::Held(_) => "wait for the restore or the move to end".to_owned(),
         VolumeConflict::SharedCopy { slot, .. } => hint::separate_copy(volume, *slot),
         VolumeConflict::Replicating(_) => super::replication::remedy(state, volume),

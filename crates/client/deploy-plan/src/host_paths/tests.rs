@@ -130,3 +130,20 @@ fn a_task_that_finds_what_it_would_find_here_gets_no_warning() {
         assert_eq!(conclude(spec, &[], &contents, is_here), <_>::default());
     }
 }
+
+#[test]
+fn a_new_path_that_only_a_node_which_is_down_may_have_is_a_harm() {
+    for (state, content, is_harm) in [
+        (NodeState::Down, Missing, true),
+        (NodeState::Down, Directory, false),
+        (NodeState::Ready, Missing, false),
+    ] {
+        let specs = [writer(&[])];
+        let mut nodes = [1, 2].map(node);
+        nodes[1].status.state = state;
+        let answers = [(id(1), [(PATH.into(), content)].into())].into();
+
+        let harms = Survey::new(&specs, &nodes, &[]).harms(&answers);
+        assert_eq!(harms.concat().contains("the unavailable node n2"), is_harm, "{harms:?}");
+    }
+}

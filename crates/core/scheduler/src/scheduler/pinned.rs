@@ -109,7 +109,6 @@ impl Scheduler {
 
                 review.nodes.extend(node);
                 review.nodes.extend(binding.preferred);
-                review.nodes.extend(binding.common.into_iter().flatten());
                 let required = binding.required.iter();
                 review.nodes.extend(required.flat_map(|required| &required.nodes));
                 review.required = binding.required;
@@ -138,7 +137,8 @@ impl Scheduler {
         turns: &mut Turns,
         cycle: &Cycle,
     ) -> Option<NodeId> {
-        if *binding == Binding::default() {
+        let mut keeping = volume_claims::stock_engines::keeping_nodes(cycle.view, task);
+        if *binding == Binding::default() && keeping.is_none() {
             return None;
         }
 
@@ -146,7 +146,16 @@ impl Scheduler {
         pending.affinities.resolve(cycle.view);
 
         let required = binding.required.as_ref().map(|required| &required.nodes);
-        let allowed = required.or(binding.common.as_ref());
+        let possible = required.or(binding.common.as_ref());
+
+        // A stock engine gets a task whose data it would drop only if no other node can take it.
+        if let Some(nodes) = &mut keeping {
+            nodes.retain(|node| {
+                possible.is_none_or(|possible| possible.contains(node))
+                    && self.is_worth_waiting_for(&pending, *node, cycle)
+            });
+        }
+        let allowed = keeping.as_ref().filter(|nodes| !nodes.is_empty()).or(possible);
         let is_allowed = |node: &NodeId| allowed.is_none_or(|nodes| nodes.contains(node));
         let mut preferred = binding.preferred.iter().copied().filter(is_allowed);
         let home = preferred.find(|node| self.is_worth_waiting_for(&pending, *node, cycle));

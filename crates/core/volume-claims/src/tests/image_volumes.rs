@@ -145,8 +145,9 @@ fn data_that_a_stock_engine_would_drop_keeps_a_task_away_from_it_or_is_reported(
         let db = deploy("db", image);
         world.report(1, &[&image_volume::name("other", 1, ROWS)], &[]);
 
+        let task = world.task(db, 1);
         assert_eq!(
-            world.binding(db, 1).unwrap().common,
+            stock_engines::keeping_nodes(&world.state, &task),
             is_at_risk.then(|| nodes([1, 2])),
             "{image}"
         );

@@ -48,7 +48,7 @@ fn a_path_selects_the_nodes_with_files_unless_all_or_none_have_some() {
 }
 
 #[test]
-fn only_a_first_start_waits_for_the_answer_of_a_node_that_is_up() {
+fn only_a_first_start_waits_for_the_answer_of_a_node_that_may_matter() {
     let mut world = Pinning::answering(&[false, false]);
     let player = world.service("player", 2, &[READ_MEDIA]);
     let unknown = VolumeConflict::UnknownPath { path: MEDIA.into(), node: Some(node(3)) };
@@ -58,7 +58,10 @@ fn only_a_first_start_waits_for_the_answer_of_a_node_that_is_up() {
     assert_eq!(world.required(player, 1), None);
 
     world.edit_node(3, |node| node.status.state = types::NodeState::Down);
-    assert_eq!(world.required(player, 2), None);
+    assert!(world.binding(player, 2).is_err(), "no other node has the files");
+
+    world.answer(2, true);
+    assert_eq!(world.required(player, 2), Some(nodes([2])));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use executor::{ExecError, TaskRun};
 use types::assignment::keeps_image_volumes;
 use types::container::Mount;
 use types::{host_path, image_volume};
+use volume_claims::continuity::is_plain_anonymous;
 
 use super::Lifecycle;
 use crate::engine::{is_not_found, root_cause};
@@ -42,7 +43,7 @@ impl Lifecycle {
         };
         let mut paths = found.config.and_then(|config| config.volumes).unwrap_or_default();
         let (anonymous, others): (Vec<_>, Vec<_>) =
-            mounts.iter().cloned().partition(image::is_plain_anonymous);
+            mounts.iter().cloned().partition(is_plain_anonymous);
         paths.extend(anonymous.into_iter().map(|mount| mount.target));
         let mounts = &others[..];
 

@@ -37,13 +37,6 @@ pub(crate) fn mounts(
     declared.difference(&covered).map(mount).collect()
 }
 
-/// Whether a mount asks for the same volume that `VOLUME` would: without a name or a driver.
-pub(crate) fn is_plain_anonymous(mount: &Mount) -> bool {
-    mount.is_writable_anonymous_volume()
-        && mount.local_options().is_none()
-        && !mount.is_network_storage()
-}
-
 /// Adds named mounts to a container. An anonymous volume at the path of one only gets its name.
 pub(crate) fn replace_anonymous(body: &mut ContainerCreateBody, named: Vec<EngineMount>) {
     let mounts = body.host_config.get_or_insert_default().mounts.get_or_insert_default();

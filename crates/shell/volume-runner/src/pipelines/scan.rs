@@ -348,6 +348,11 @@ fn expects_script(words: &[u8]) -> bool {
         return false;
     };
 
+    // These join their arguments, so the quotes do not reach the shell that they start.
+    if before.iter().any(|name| ["eval", "ssh"].contains(name)) {
+        return false;
+    }
+
     let program = before.iter().rfind(|name| !name.starts_with('-'));
     let is_shell = program.is_some_and(|name| ["sh", "ash", "bash", "dash"].contains(name));
     let is_su = before.first() == Some(&"su");

@@ -81,6 +81,7 @@ fn a_command_that_works_prints_the_same() {
         "sh -c 'echo \"$0\" | cat' rows | cat",
         "word=rows; sh -c \"yes '$word' | head -n 1\"",
         "echo psql -c 'select 1 | 2'",
+        "echo ssh db sh -c 'dump | gzip'",
     ] {
         assert!(leading_parts(command).is_some(), "{command}");
         for ((shell, plain), (_, guarded)) in run(command).into_iter().zip(run(&guard(command))) {
