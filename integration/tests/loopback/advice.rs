@@ -8,6 +8,7 @@ mod backups;
 pub(crate) mod console;
 pub(crate) mod ingress;
 mod nodes;
+mod repairs;
 mod scaling;
 mod services;
 mod sources;

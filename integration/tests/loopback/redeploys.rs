@@ -80,7 +80,7 @@ fn a_missing_external_network_is_named_with_its_line_and_remedy() -> Result<()> 
     let file = "  web: {Q, networks: [edge]}\nnetworks:\n  edge: {external: true, name: proxy}";
     let refusal = up(&cluster, "shop", file, "")?.refused(1)?;
     assert_has(&refusal, "compose.yaml:5: networks.edge: no such network: proxy");
-    let create = advice("with `swarmctl network create {network}`");
+    let create = advice("with `swarmctl network create {name}`");
     create.printed_in(&refusal)?.run(&mut cluster, 0)?;
     up(&cluster, "shop", file, "")?.ok().map(drop)
 }

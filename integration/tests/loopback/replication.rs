@@ -222,10 +222,11 @@ fn moves_and_drains_exchange_the_roles_and_a_difference_is_a_problem() -> Result
     assert_has(stderr, "differed by 8");
     nodes.set(|now| now.differing_bytes = 0);
     let alerts = wait_output(cluster, "alert ls", "its copies differed in 8 KiB")?;
-    advice("and then run `swarmctl volume replication verify {volume}`")
+    advice("your data, and then run `swarmctl volume replication verify {volume}`")
         .printed_in(&alerts)?
         .run(cluster, 0)?;
     assert!(!ctl(cluster, "alert ls")?.out.contains("volume-replication"));
+    try_both_copies(cluster)?;
 
     let stderr = ctl(cluster, "volume promote --timeout 1ns shop_data")?.refused(3)?;
     advice("continues in the background\nhint: `swarmctl volume replication ls`")
@@ -345,4 +346,17 @@ fn the_console_and_what_if_give_the_verdict_of_the_deploy() -> Result<()> {
     browser.shows("shop would not survive the loss of a machine")?;
     browser.shows(obstacle)?;
     browser.screenshot("verdict")
+}
+
+/// Follows the hints for a damaged file system. The volume ends on the node where it was.
+fn try_both_copies(cluster: &mut Cluster) -> Result<()> {
+    advice("`swarmctl alert ls` says how to repair it").run(cluster, 0)?;
+    for _ in 0..2 {
+        let other_copy = advice(
+            "the other copy with `swarmctl volume promote {volume}`, and then run `swarmctl volume \
+             replication verify {volume}`",
+        );
+        other_copy.with(&["shop_data", "shop_data"]).run(cluster, 0)?;
+    }
+    Ok(())
 }
