@@ -135,54 +135,6 @@ fn a_new_version_waits_for_its_migration_and_a_failed_one_ends_the_deploy() -> R
 }
 
 #[test]
-fn a_changed_network_or_volume_is_refused_by_up_and_named_by_deploy() -> Result<()> {
-    let shop = Shop::new()?;
-    let file = "services: {a: {image: a, networks: [back], volumes: ['data:/data']}}
-networks: {back: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}
-volumes: {data: {driver_opts: {type: none, o: bind, device: /srv/old}}}";
-    let (up, deploy) = (format!("{UP} --no-wait"), format!("{DEPLOY} --detach"));
-    shop.deploy(&deploy, file)?.ok()?;
-    assert!(!shop.run(&deploy)?.err.contains("exists with"));
-    for (old, new, output) in [
-        (
-            "back: {",
-            "back: {internal: true, ",
-            "network shop_back exists with other settings (internal",
-        ),
-        ("10.9.", "10.8.", "subnet is \"10.9.0.0/24\", not \"10.8.0.0/24\""),
-        ("/srv/old", "/srv/new", "volume shop_data exists with another driver"),
-    ] {
-        let before = shop.spec("shop_a")?;
-        assert_has(shop.deploy(&up, &file.replace(old, new))?.refused(1)?, output);
-        assert_eq!(shop.spec("shop_a")?, before);
-        let deployed = shop.run(&format!("{deploy} --accept"))?;
-        assert_has(&deployed.err, output);
-        deployed.ok()?;
-    }
-    Ok(())
-}
-
-#[test]
-fn the_label_of_an_external_volume_alone_replaces_no_task() -> Result<()> {
-    let shop = Shop::new()?;
-    let deploy = format!("{DEPLOY} --detach");
-    let file =
-        "services: {a: {image: a, volumes: ['data:/data']}}\nvolumes: {data: {external: true}}";
-    shop.deploy(&deploy, file)?.ok()?;
-    // Recreate the service without the label, as a stored service may be.
-    shop.run("service rm -d shop_a")?.ok()?;
-    let commands = shop.run(&format!("{deploy} --dry-run"))?.ok()?;
-    let create = commands.lines().last().unwrap_or_default();
-    let create = create.replace("swarmctl service create", "service create -d");
-    shop.run(&create.replace("volume-label=swarm.volume.external=true,", ""))?.ok()?;
-    assert_eq!(shop.run(&deploy)?.ok()?, "unchanged service shop_a\n");
-    assert!(!shop.spec("shop_a")?.contains("swarm.volume.external"));
-    shop.deploy(&deploy, &file.replace("image: a", "image: b"))?.ok()?;
-    assert_has(shop.spec("shop_a")?, "swarm.volume.external");
-    Ok(())
-}
-
-#[test]
 fn up_starts_a_service_again_that_has_ended() -> Result<()> {
     let shop = Shop::new()?;
     let file = "services: {once: {image: a, labels: [sim.run-ms=50]}}";

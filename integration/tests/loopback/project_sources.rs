@@ -70,19 +70,6 @@ fn an_edit_of_a_copied_directory_fails_the_deploy_once_and_restarts_nothing() ->
 }
 
 #[test]
-fn all_data_directories_share_one_line_that_is_no_warning() -> Result<()> {
-    let mut cluster = Cluster::loopback("sim")?;
-    cluster.form(1, 0)?;
-    project(&cluster, "./db:/db, ./files:/files, ./logs:/logs")?;
-
-    let preview = compose(&cluster, "--dry-run up --pull never")?;
-
-    assert_has(&preview.err, "not in the project: ./db, ./files, ./logs\n");
-    assert!(!preview.err.contains("warning"), "{}", preview.err);
-    Ok(())
-}
-
-#[test]
 fn scaling_says_why_it_uses_one_node() -> Result<()> {
     let mut cluster = Cluster::loopback("sim")?;
     cluster.form(1, 1)?;

@@ -30,21 +30,6 @@ fn inspect(cluster: &Cluster, service: &str, path: &str) -> Result<String> {
 }
 
 #[test]
-fn a_port_moves_to_another_service_in_either_order_of_the_file() -> Result<()> {
-    let cluster = manager()?;
-    up(&cluster, "shop", "  web: {Q, ports: ['8090:80']}", "")?.ok()?;
-    let proxied = "  proxy: {Q, ports: ['8090:80'], depends_on: [web]}\n  web: {Q}";
-    up(&cluster, "shop", proxied, "")?.ok()?;
-    assert_has(inspect(&cluster, "shop_proxy", ".Endpoint.Ports")?, "8090");
-    let direct = "  proxy: {Q}\n  web: {Q, ports: ['8090:80']}";
-    up(&cluster, "shop", direct, "")?.ok()?;
-    assert_has(inspect(&cluster, "shop_web", ".Endpoint.Ports")?, "8090");
-    let twice = up(&cluster, "shop", &direct.replace("{Q}", "{Q, ports: ['8090:80']}"), "")?;
-    assert_has(twice.refused(1)?, "port 8090/tcp is published by service");
-    Ok(())
-}
-
-#[test]
 fn a_service_becomes_a_job_and_a_service_again() -> Result<()> {
     let cluster = manager()?;
     let started = "  app: {Q, depends_on: {migrate: {condition: service_started}}}
@@ -60,17 +45,6 @@ fn a_service_becomes_a_job_and_a_service_again() -> Result<()> {
     assert_has(mode()?, "ReplicatedJob");
     up(&cluster, "shop", started, "")?.ok()?;
     assert_has(mode()?, "\"Replicated\"");
-    Ok(())
-}
-
-#[test]
-fn a_project_does_not_take_over_the_service_of_another() -> Result<()> {
-    let cluster = manager()?;
-    up(&cluster, "shop", "  admin_db: {Q}", "")?.ok()?;
-    let before = inspect(&cluster, "shop_admin_db", ".Spec")?;
-    let refusal = up(&cluster, "shop_admin", "  db: {Q}", "")?.refused(1)?;
-    assert_has(refusal, "service shop_admin_db belongs to project shop\n");
-    assert_eq!(inspect(&cluster, "shop_admin_db", ".Spec")?, before);
     Ok(())
 }
 

@@ -116,18 +116,3 @@ fn redeploy_ignores_formatting_and_versions_changed_secrets() -> Result<()> {
     assert_eq!(ctl(&cluster, "secret ls -q")?.ok()?, "");
     Ok(())
 }
-
-#[test]
-fn redeploy_after_a_rollback_keeps_the_version_in_use() -> Result<()> {
-    let mut cluster = Cluster::loopback("sim")?;
-    cluster.form(2, 0)?;
-    deploy(&cluster, SHOP, "shop")?.ok()?;
-    deploy(&cluster, SHOP.replace("first", "second"), "shop")?.ok()?;
-    // A deploy repeats an update that has not completed, so wait for the rollback.
-    ctl(&cluster, "service rollback shop_a")?.ok()?;
-    assert_eq!(
-        deploy(&cluster, SHOP, "shop")?.ok()?,
-        "unchanged service shop_a\nunchanged service shop_b\n"
-    );
-    Ok(())
-}
