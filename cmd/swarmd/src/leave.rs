@@ -47,7 +47,7 @@ pub(crate) fn leave(args: &LeaveArgs) -> anyhow::Result<ExitCode> {
     }
     for spare in &left.spares {
         print_line(format_args!(
-            "the data of a removed volume remains; delete it with `docker volume rm {spare}`"
+            "the data of a removed volume remains in volume {spare}; `docker volume rm` deletes it"
         ));
     }
     if left.had_log {

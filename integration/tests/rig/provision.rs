@@ -317,6 +317,35 @@ fn a_node_is_not_removed_with_the_only_copy_of_a_volume_or_without_its_machine()
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
+fn a_machine_that_leaves_names_the_removed_volumes_that_stay_on_it() -> Result<()> {
+    let Some(lab) = Lab::up(2)? else {
+        return Ok(());
+    };
+    lab.ok(INIT)?;
+    let add_machine_with_removed_volume = || {
+        lab.ok(ADD)?;
+        let mount = "--constraint node.role==worker --mount source=data,target=/data";
+        lab.ok(&format!("{CREATE} --name db {mount} busybox sh -c 'date >/data/rows; sleep 900'"))?;
+        lab.ok("service rm db")?;
+        wait_for("the removal", SOON, || lab.ok("volume rm data").map(Some))?;
+        lab.sh(2, "docker volume ls -q")
+    };
+
+    let spare = add_machine_with_removed_volume()?;
+    let output = lab.ok(&format!("machine rm {}", lab.name(2)?))?;
+    assert!(output.contains(&spare), "{spare}");
+    let delete = advice("`docker volume rm` on that machine deletes it", &output)[0];
+    lab.sh(2, &format!("{delete} {spare}"))?;
+
+    let spare = add_machine_with_removed_volume()?;
+    let output = lab.sh(2, "swarmd stop && swarmd leave")?;
+    assert!(output.contains(&spare), "{output}");
+    let delete = advice("; `docker volume rm` deletes it", &output)[0];
+    lab.sh(2, &format!("{delete} {spare}")).map(drop)
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn a_package_upgrades_a_release_and_its_files_are_left_to_the_package_manager() -> Result<()> {
     let (Some(released), Some(lab)) = (Release::LAST.programs()?, Lab::up(1)?) else {
         return Ok(());

@@ -72,6 +72,12 @@ pub fn remove_node(state: &State, id: NodeId) -> String {
     }
 }
 
+/// Says where to find out why a manager cannot store its log.
+pub fn stuck_manager(state: &State, id: NodeId) -> String {
+    let name = state.node_name(id);
+    format!("manager {name} cannot store its log; `swarmctl cluster status` says why")
+}
+
 /// How to see why the tasks of a service fail after they have started.
 pub fn logs(service: &str) -> String {
     format!("`swarmctl service logs --tail 20 {service}` shows the output of the service")

@@ -128,8 +128,7 @@ fn quorum_hint(state: &State, managers: &Managers) -> Option<String> {
     }
 
     let stuck = managers.voters().find(|member| !managers.is_storing(member.node_id))?;
-    let name = state.node_name(stuck.node_id);
-    Some(format!("manager {name} cannot store its log; `swarmctl cluster status` says why"))
+    Some(control::hint::stuck_manager(state, stuck.node_id))
 }
 
 fn of_managers(state: &State, managers: &Managers) -> Vec<Problem> {

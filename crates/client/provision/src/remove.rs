@@ -269,8 +269,8 @@ async fn name_removed_volumes(client: &Client, node: &Node) -> Result<()> {
 
     for volume in removed.iter().filter(|volume| volume.node_id == node.id) {
         out::note(&format!(
-            "warning: the data of the removed volume {} stays on node {}, and cannot be undeleted\n\
-             hint: to delete it, run `docker volume rm {}` on that machine",
+            "warning: the removed volume {} stays on node {} as {}, and cannot be undeleted\n\
+             hint: `docker volume rm` on that machine deletes it",
             volume.name,
             node.name(),
             volume.spare

@@ -231,8 +231,7 @@ pub(super) fn backup_remedy(state: &State, volume: &str) -> String {
 
 pub(super) fn quorum_remedy(state: &State, managers: &Managers) -> String {
     if let Some(node) = managers.not_storing.first() {
-        let name = state.node_name(*node);
-        return format!("manager {name} cannot store its log; `swarmctl cluster status` says why");
+        return hint::stuck_manager(state, *node);
     }
 
     let remedy = if managers.members.iter().any(|m| m.voter && !m.reachable) {
