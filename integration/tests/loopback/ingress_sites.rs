@@ -68,7 +68,8 @@ configs: {{sorry: {{file: sorry.html}}}}"
     sees(cluster, "web", "-u joann:secret", "second page")?;
     sees(cluster, "web", "-u ann:secret", "Login required")?;
 
-    let rollback = compose(cluster, "shop", "rollback")?;
+    assert_has(compose(cluster, "shop", "rollback")?.refused(1)?, "the earlier secret shop_staff");
+    let rollback = compose(cluster, "shop", "rollback --accept")?;
     assert_has(rollback.out + &rollback.err, "basic-auth");
     sees(cluster, "web", "-u ann:secret", "first page")
 }

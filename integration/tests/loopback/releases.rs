@@ -144,12 +144,16 @@ fn a_failed_release_is_undone_and_the_project_returns_to_any_good_one() -> Resul
     assert_has(&again, "service shop_web gets image app:bad again");
     assert_has(&again, "`swarmctl service rollback shop_web` goes back");
     assert_has(shop.running(0)?, "worker=app:bad");
-    shop.run(0, "compose -p shop rollback")?.ok()?;
+    let refused = shop.run(0, "compose -p shop rollback")?.refused(1)?;
+    assert_has(refused, "variable PASSWORD gets an earlier value");
+    shop.run(0, "compose -p shop rollback --accept")?.ok()?;
     shop.assert_runs(0, "2")?;
 
-    let preview = shop.run(0, "compose -p shop rollback --dry-run v1")?.ok()?;
-    assert_eq!(preview, "~ service shop_web\n~ service shop_worker\n");
-    shop.run(0, "compose -p shop rollback 1")?.ok()?;
+    let preview = shop.run(0, "compose -p shop rollback --dry-run --accept v1")?.ok()?;
+    assert_has(&preview, "~ service shop_web\n    ~ image: app:2 -> app:1\n");
+    assert_has(preview, "~ service shop_worker\n    ~ environment.PASSWORD: (hidden)\n");
+    shop.run(0, "compose -p shop rollback --keep-variables 1")?.ok()?;
+    assert_has(shop.run(0, "service inspect --format json shop_worker")?.ok()?, "secret-2");
     shop.assert_runs(0, "1")?;
     let all = "1=deployed, 2=deployed, 3=rolled back, 4=failed, 5=deployed, 6=deployed";
     assert_eq!(shop.history(0)?, all);
@@ -269,7 +273,7 @@ fn a_deployer_rolls_back_and_a_viewer_reads_no_value() -> Result<()> {
     assert!(masked.contains("app:1 -> app:2") && !masked.contains("secret-"), "{masked}");
     site.refuses("as eye compose -p shop rollback", "viewer")?;
     site.refuses("as ci compose -p blog rollback", "not one of your stacks")?;
-    site.ok("as ci compose -p shop rollback")?;
+    site.ok("as ci compose -p shop rollback --keep-variables")?;
     assert_has(site.ok("as eye compose -p shop history")?, "deployed (rollback to 1, current)");
     site.eventually("grep Releases/Start audit | grep -q app:2 && grep -q Releases/Rollback audit")
 }

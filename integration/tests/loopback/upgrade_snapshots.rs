@@ -202,6 +202,8 @@ fn a_snapshot_that_fails_or_is_deleted_is_reported_and_changes_no_data() -> Resu
 
     fs::create_dir_all(shop.home(0, "shop_data").join("_data").join("d/".repeat(300)))?;
     shop.write_file("db:3", "app:1", "")?;
+    let unseen = shop.compose("up -d --pull never --accept")?.refused(1)?;
+    assert_has(unseen, "its required snapshot has failed");
     let deployed = shop.compose("up -d --pull never --accept")?;
     assert_has(&deployed.err, "warning: the release continues without a snapshot of shop_data");
     deployed.ok()?;

@@ -42,14 +42,14 @@ fn the_guide_to_git_deploys_a_push_with_an_encrypted_file() -> Result<()> {
             &site,
             GIT,
             "sops encrypt",
-            &format!("echo PASSWORD=word > shop/app.env; {own_key}"),
+            &format!("echo GREETING=word > shop/app.env; {own_key}"),
         )?;
         site.wait_until_deployed()?;
-        assert_eq!(site.variable("PASSWORD")?, "word");
+        assert_eq!(site.variable("GREETING")?, "word");
 
         follow(&site, GIT, "rollback", "")?;
         assert_eq!(
-            (site.field("Status")?, site.variable("PASSWORD")?),
+            (site.field("Status")?, site.variable("GREETING")?),
             ("paused".to_owned(), String::new())
         );
         follow(&site, GIT, "git resume", "")?;
