@@ -1,6 +1,8 @@
 //! One manager cannot override a quorum: `--force-new-cluster`, clones and rolled-back logs.
 
-use anyhow::ensure;
+use std::net::TcpListener;
+
+use anyhow::{Context, ensure};
 use integration::{Cluster, Problems, Role, expect_problems};
 
 use crate::advice::{advice, join_again};
@@ -167,6 +169,61 @@ fn a_manager_that_is_reverted_to_its_time_alone_exits_and_joins_again() -> anyho
     cluster.wait_voters(0, 3)?;
     cluster.stop(2)?;
     write(&cluster, 0, "after")
+}
+
+/// Returns a manager and a worker, and the address at which that would listen as a manager. All
+/// nodes connect from 127.0.0.1, so the worker has that address, and both have a port of their own.
+fn manager_with_a_worker_that_it_can_find() -> anyhow::Result<(Cluster, String)> {
+    // Outgoing connections take higher ports.
+    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    let first = 20_000 + u16::try_from(std::process::id() % 10_000)?;
+    let port = (first..32_000).find(is_free).context("find a free port")?;
+    let flags = |addr: &str| ["--listen-addr", addr, "--advertise-addr", addr].map(str::to_owned);
+
+    let mut cluster = Cluster::loopback("sim")?;
+    let manager = cluster.add(&[]);
+    let seed = format!("{}:{port}", cluster.node(manager).address);
+    cluster.node_mut(manager).flags.extend(flags(&seed));
+    cluster.start(manager, &["init"])?;
+    cluster.ready(manager)?;
+
+    let (worker, addr) = (cluster.add(&[]), format!("127.0.0.1:{port}"));
+    cluster.node_mut(worker).flags.extend(flags(&addr));
+    let token = cluster.token(manager, Role::Worker)?;
+    cluster.start(worker, &["join", "--token", &token, &seed])?;
+    cluster.ready(worker)?;
+    Ok((cluster, addr))
+}
+
+#[test]
+#[ignore = "soak: restarts managers several times"]
+fn a_reverted_manager_asks_the_nodes_that_it_knew_before_it_serves() -> anyhow::Result<()> {
+    let (mut cluster, other) = manager_with_a_worker_that_it_can_find()?;
+    let (dir, alone) = (cluster.node(0).state_dir.clone(), cluster.dir().join("alone"));
+    cluster.stop(0)?;
+    copy(&dir, &alone)?;
+    cluster.resume(0)?;
+
+    cluster.ctl_ok(0, &["node", "promote", "n2"])?;
+    cluster.wait_voters(0, 2)?;
+    write(&cluster, 1, "kept")?;
+    cluster.ctl_ok(1, &["node", "demote", "--detach", "n1"])?;
+    cluster.wait_voters(1, 1)?;
+    cluster.stop(0)?;
+
+    copy(&alone, &dir)?;
+    cluster.start(0, &["run"])?;
+    ensure!(cluster.ended(0, SOON)?.code() == Some(5));
+    let output = cluster.node(0).log_tail(3);
+    ensure!(output.contains(&format!("continues without it at {other}")), "{output}");
+
+    std::fs::rename(dir.join("raft"), cluster.dir().join("given-up"))?;
+    advice("and run `swarmd run --manager {0}`").printed_in(&output)?.run(&mut cluster, 0)?;
+    cluster.wait("the node to return as a worker", SOON, |cluster| {
+        Ok((cluster.row(1, 0)?.status == "Ready").then_some(()))
+    })?;
+    ensure!(configs(&cluster, 1)?.contains("kept"));
+    Ok(())
 }
 
 #[test]

@@ -104,7 +104,6 @@ fn a_restore_runs_no_task_twice_and_deletes_no_volume() -> Result<()> {
     wait_docker(&cluster, 0, &format!("volume ls -q --filter=name={volume}"), "")
 }
 
-/// On loopback, all nodes connect from one address, so a manager cannot tell where they listen.
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
 fn a_manager_with_an_old_disk_asks_the_nodes_that_it_knew_before_it_serves() -> Result<()> {
