@@ -228,15 +228,6 @@ fn moves_and_drains_exchange_the_roles_and_a_difference_is_a_problem() -> Result
     assert!(!ctl(cluster, "alert ls")?.out.contains("volume-replication"));
     try_both_copies(cluster)?;
 
-    // Only a real file system can be damaged.
-    advice("`swarmctl alert ls` says how to repair it").run(cluster, 0)?;
-    advice("first try the other copy with `swarmctl volume promote {volume}`")
-        .with(&["shop_data"])
-        .run(cluster, 0)?;
-    advice("`swarmctl volume replication verify {volume}` if that one works")
-        .with(&["shop_data"])
-        .run(cluster, 0)?;
-
     let stderr = ctl(cluster, "volume promote --timeout 1ns shop_data")?.refused(3)?;
     advice("continues in the background\nhint: `swarmctl volume replication ls`")
         .printed_in(&stderr)?

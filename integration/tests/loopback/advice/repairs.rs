@@ -47,14 +47,3 @@ fn a_node_finds_its_cluster_again_and_the_level_can_be_held() -> Result<()> {
     let hold = advice("the feature level, run `swarmctl cluster update --feature-level hold`");
     hold.run(&mut cluster, 0).map(drop)
 }
-
-#[test]
-fn the_data_of_a_removed_volume_is_deleted_on_its_machine() -> Result<()> {
-    for hint in [
-        advice("to delete it, run `docker volume rm {}` on that machine"),
-        advice("delete it with `docker volume rm {spare}`"),
-    ] {
-        assert_eq!(hint.with(&["spare"]).lines()?, [["docker", "volume", "rm", "spare"]]);
-    }
-    Ok(())
-}

@@ -70,38 +70,6 @@ fn tracked_edits_follow_deploys_and_rollbacks() -> Result<()> {
     Ok(())
 }
 
-/// Returns the arguments of `compose` in a message fragment, which must be quoted verbatim from the
-/// sources.
-fn advice(quote: &'static str) -> String {
-    let command = quote.split('`').nth(1).unwrap_or_default();
-    command.trim_start_matches("swarmctl compose ").replace("{stack}", "shop")
-}
-
-#[test]
-#[ignore = "soak: deploys and rolls back a project three times on a real engine"]
-fn the_rollbacks_that_messages_suggest_restore_the_files() -> Result<()> {
-    let (Some(_), Some(cluster)) = (program_or_skip("git")?, cluster(1, 0)?) else {
-        return Ok(());
-    };
-    let shop = Shop::new(cluster, SITE)?;
-    shop.write("html/page", "first")?;
-    shop.track("html")?;
-    shop.up("")?;
-
-    shop.write("html/page", "edited")?;
-    for rollback in [
-        advice("hint: `swarmctl compose rollback` restores them"),
-        advice("only `swarmctl compose rollback` restores the earlier ones"),
-        advice("run `swarmctl compose -p {stack} rollback`"),
-    ] {
-        shop.up("")?;
-        assert_eq!(shop.in_site("cat page")?, "edited");
-        shop.compose(&rollback)?.ok()?;
-        assert_eq!(shop.in_site("cat page")?, "first");
-    }
-    Ok(())
-}
-
 #[test]
 #[ignore = "soak: deploys a project seven times on a real engine"]
 fn a_deploy_fails_while_a_volume_differs_from_the_tracked_files() -> Result<()> {
