@@ -208,7 +208,7 @@ fn docker_stack_deploy_serves_no_router_whose_traefik_service_is_unknown() -> Re
   proxy:
     image: traefik:v3
     command: ['--entrypoints.websecure.address=:443', '{flag}']
-    deploy: {{replicas: 0}}
+    deploy: {{replicas: 0, labels: [traefik.swarmd.public=websecure]}}
   web:
     image: none
     deploy:
