@@ -204,7 +204,7 @@ fn a_cluster_that_cannot_replicate_refuses_the_service() {
     world.report(id(2), &unsupported).unwrap();
     let found = refusal(&mut world, spec("db", &["data=1G"]));
     assert!(
-        found.contains("no second node") && found.contains("n1: no drbd module; load it"),
+        found.contains("no second node") && found.contains("n1, n2: no drbd module; load it"),
         "{found}"
     );
     world.change(id(1), |node| node.role = NodeRole::Worker);
