@@ -143,7 +143,7 @@ impl Database {
             _ => self.deploy_file(client)?,
         };
 
-        // Another client than the one that created the service may refuse to take it over.
+        // A different client from the one that created the service may refuse to take it over.
         if output.code != 0 {
             self.version -= 1;
             require(output.code == 1, || format!("the upgrade has not ended: {}", output.err))?;

@@ -415,9 +415,9 @@ fn has_lost_data(state: &State, stack: &Stack) -> bool {
 }
 
 /// Returns whether a preview has a volume, or has run a task, on a node whose engine is almost out
-/// of disk space, or has a volume on a node on which a replicated volume cannot grow. Only the removal
-/// gives that space back to production. It does not matter how the task has ended, because one can
-/// fill a disk and exit before its node stops it.
+/// of disk space, or has a volume on a node on which a replicated volume cannot grow. Only the
+/// removal gives that space back to production. It does not matter how the task has ended, because
+/// one can fill a disk and exit before its node stops it.
 fn holds_needed_space(state: &State, stack: &Stack) -> bool {
     let has_run_task = |node: NodeId| {
         let mut tasks = stack.owned.services.iter().flat_map(|id| state.tasks().of_service(*id));

@@ -67,8 +67,9 @@ fn asked_by(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
     ports.filter(|port| port.publish_mode == PublishMode::Host)
 }
 
-/// Whether the firewall of a task's node keeps one of its ports on localhost. A port gets an address
-/// without a new task, so the service's current spec decides for as long as it has the port.
+/// Whether the firewall of a task's node keeps one of its ports on localhost. A port gets an
+/// address without a new task, so the service's current spec decides for as long as it has the
+/// port.
 fn is_firewalled(view: &State, task: &Task, asked: &PortConfig) -> bool {
     let node = task.node_id.and_then(|id| view.nodes().get(id));
     let Some(admitted) = node.and_then(|node| node.conditions().admitted_ports()) else {

@@ -140,8 +140,9 @@ impl LostPeers {
             return;
         }
 
-        // A task that ends on a working node has closed its connections itself. One update may bring
-        // both the loss of a node and the successors, so only a node that is still listed counts.
+        // A task that ends on a working node has closed its connections itself. One update may
+        // bring both the loss of a node and the successors, so only a node that is still listed
+        // counts.
         self.absent.retain(|_, seen_at| now.saturating_sub(*seen_at) < RETURN_TIME);
         let working = working_nodes(new);
         for (end, node) in ended {

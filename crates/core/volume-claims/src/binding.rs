@@ -31,7 +31,7 @@ pub struct Binding {
 /// The nodes that have a volume which a task must not start without.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequiredNodes {
-    /// The volume that restricts the task most, or the absolute path of a host path without a claim.
+    /// The volume that restricts the task most, or an absolute host path that has no claim.
     pub volume: String,
     /// The nodes that have the volume. Never empty.
     pub nodes: BTreeSet<NodeId>,

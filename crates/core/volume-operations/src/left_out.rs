@@ -101,8 +101,8 @@ fn mount_gap(service: &Service, mount: &Mount) -> Gap {
     Gap { volume, path: mount.target.clone(), cause, remedy }
 }
 
-/// Returns the anonymous volumes of a service that get no name, and therefore no claim. A job starts
-/// with empty ones by design.
+/// Returns the anonymous volumes of a service that get no name, and therefore no claim. A job
+/// starts with empty ones by design.
 fn anonymous_gaps(service: &Service) -> Vec<Gap> {
     let spec = &*service.spec;
     let is_declined = spec

@@ -107,7 +107,8 @@ pub(crate) fn rejects_copy(
 }
 
 /// Returns the best node for a new copy: that with the tasks' host paths, the architecture of the
-/// primary, the fewest copies, and the fewest tasks. `excluded` ends with the primary, if there is one.
+/// primary, the fewest copies, and the fewest tasks. `excluded` ends with the primary, if there is
+/// one.
 ///
 /// # Errors
 /// With the reasons of some nodes, if none of them fits.

@@ -1,7 +1,7 @@
 //! Notices the first write to a volume of an image at once.
 //!
-//! A task waits for such a volume only if the leader knows that it has been written to, and the node
-//! may fail before its next regular report.
+//! A task waits for such a volume only if the leader knows that it has been written to, and the
+//! node may fail before its next regular report.
 
 use std::io;
 use std::os::fd::OwnedFd;

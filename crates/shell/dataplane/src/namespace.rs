@@ -212,7 +212,7 @@ impl Namespace {
     ) -> Result<Option<T>, CommandError> {
         let container = Self::of_process(pid);
         let unless_on_node = move || {
-            // The ID of a container that has just ended may already belong to a process of the node.
+            // The ID of a container that has just ended may now belong to a process of the node.
             if read_link("/proc/thread-self/ns/net")? == read_link("/proc/self/ns/net")? {
                 return Ok(None);
             }

@@ -157,8 +157,9 @@ pub async fn release_new_ports() -> Result<(), CommandError> {
     .await
 }
 
-/// Gives the container of a process the filter. The addresses replace the earlier ones, or are added
-/// to them if they lack the other nodes. A container on the node's own network gets no filter.
+/// Gives the container of a process the filter. The addresses replace the earlier ones, or are
+/// added to them if they lack the other nodes. A container on the node's own network gets no
+/// filter.
 ///
 /// # Errors
 /// If the process still runs, and may lack the filter.

@@ -22,8 +22,8 @@ pub trait Volumes: Send + Sync {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
-    /// Returns whether the node has a file, or a directory with entries, at a host path. An executor
-    /// that can tell lists [`types::Capability::PathReports`], and answers within seconds.
+    /// Returns whether the node has a file, or a directory with entries, at a host path. An
+    /// executor that can tell lists [`types::Capability::PathReports`], and answers within seconds.
     fn has_files<'a>(&'a self, _path: &'a str) -> BoxFuture<'a, bool> {
         Box::pin(std::future::ready(false))
     }

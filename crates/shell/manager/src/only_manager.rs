@@ -1,8 +1,8 @@
 //! Keeps a manager that has returned with an old disk from leading a cluster of its own.
 //!
 //! A log from the time when the manager was the only one elects it without any other vote. The
-//! cluster may have got other managers since. So before such a manager serves anything, it asks each
-//! node that it knows whether that has become one of them. See `design/recovery.md`.
+//! cluster may have got other managers since. So before such a manager serves anything, it asks
+//! each node that it knows whether that has become one of them. See `design/recovery.md`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -46,8 +46,8 @@ pub(crate) async fn check(
         return Ok(());
     }
 
-    // This manager has continued without others. If one of those leads now, that may be the one with
-    // the old state, so both only report each other.
+    // This manager has continued without others. If one of those leads now, that may be the one
+    // with the old state, so both only report each other.
     if !former_managers::load(&config.raft_dir).is_empty() {
         return Ok(());
     }

@@ -26,7 +26,7 @@ const FILE: &str = "former-managers";
 /// The polling interval.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// Polling stops this long after the list has last changed, because addresses are eventually reused.
+/// Polling stops this long after the last change of the list, because addresses get reused.
 const WATCH_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Saves the addresses of the former managers.

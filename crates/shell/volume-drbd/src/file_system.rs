@@ -86,8 +86,8 @@ impl FileSystem {
     }
 
     /// Limits what programs can write ahead of the device, or ends that limit. Otherwise an import
-    /// fills the file system at the speed of the memory, sooner than it can grow. Kernels before 6.2
-    /// have no such limit, and any kernel refuses one that is above its own.
+    /// fills the file system at the speed of the memory, sooner than it can grow. Kernels before
+    /// 6.2 have no such limit, and any kernel refuses one that is above its own.
     pub(crate) fn limit_unwritten_bytes(&self, limit: Option<u64>) {
         let Ok(number) = self.device.metadata().map(|found| found.rdev()) else {
             return;

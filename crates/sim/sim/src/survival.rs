@@ -2,7 +2,7 @@
 //!
 //! Just before the machine loses power, the leader says which services would keep a task, and
 //! which projects survive the loss of any machine. Some time later, the containers of the other
-//! machines must bear that out. A prediction that is too gloomy is no violation.
+//! machines must bear that out. A prediction that is too gloomy is not a violation.
 
 use std::collections::BTreeSet;
 

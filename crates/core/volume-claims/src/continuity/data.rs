@@ -38,8 +38,8 @@ pub fn holds_data(mount: &Mount) -> bool {
         && !mount.local_options().is_some_and(host_path::is_in_memory)
 }
 
-/// Returns whether a mount asks for the same volume that `VOLUME` would: without a name or a driver.
-/// The node names it like a volume of the image.
+/// Returns whether a mount asks for the same volume that `VOLUME` would: without a name or a
+/// driver. The node names it like a volume of the image.
 pub fn is_plain_anonymous(mount: &Mount) -> bool {
     mount.is_writable_anonymous_volume() && !crate::mounts::has_driver(mount)
 }

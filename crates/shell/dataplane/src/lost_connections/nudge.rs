@@ -2,7 +2,8 @@
 //!
 //! A *nudge* is an acknowledgment in the name of a socket's peer, with a sequence number that is
 //! almost certainly outside the window. The socket discards it, and answers with its own numbers
-//! (RFC 9293, section 3.10.7.4). Whoever does not know the connection turns that into a valid reset.
+//! (RFC 9293, section 3.10.7.4). Whoever does not know the connection turns that into a valid
+//! reset.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};

@@ -132,7 +132,7 @@ impl Lifecycle {
             return Ok(());
         };
 
-        tracing::warn!(container = id, %error, "killing a preview whose traffic cannot be filtered");
+        tracing::warn!(container = id, %error, "killing a preview that cannot be filtered");
         let _killed_or_late = timeout(KILL_TIMEOUT, self.send_kill(id)).await;
         Err(ExecError::retry(error.to_string()))
     }

@@ -18,7 +18,7 @@ pub(super) fn leading_parts(command: &str) -> Option<Vec<Range<usize>>> {
 }
 
 /// Returns where the quoted scripts are that a command gives to another shell, as in `sh -c '…'`.
-/// The ranges leave the quotes out. A script with escapes or further quotes of its kind is left out.
+/// The ranges omit the quotes. A script with escapes or further quotes of its kind is left out.
 pub(super) fn quoted_scripts(command: &str) -> Vec<Range<usize>> {
     scan(command).map(|scanner| scanner.scripts).unwrap_or_default()
 }

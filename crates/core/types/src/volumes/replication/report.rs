@@ -50,7 +50,7 @@ pub struct CopyReport {
     pub sequence: u64,
     /// Whether the node has returned with an older disk, on which the number was lower.
     pub is_restored: bool,
-    /// Whether the file system has errors, and has not been repaired yet. Only a primary knows that.
+    /// Whether the file system has errors that have not been repaired. Only a primary knows that.
     pub is_damaged: bool,
 }
 
