@@ -7,8 +7,9 @@ use anyhow::{Context, bail, ensure};
 use super::areas::{self, Area, Schedule, Turn};
 use super::plan::Status;
 
-const USAGE: &str = "usage: cargo xtask soak [--list | --check] [--next | --changed | --only AREA...] \
-                     [--force] [--lanes 1..9] [--minutes N] [--filter TEXT]";
+const USAGE: &str = "usage: cargo xtask soak [--list | --check] \
+                     [--next | --changed | --only AREA...] [--force] [--lanes 1..9] \
+                     [--minutes N] [--filter TEXT]";
 
 /// Tests of real clusters mostly wait, so there are more lanes than a small machine has cores.
 const LANES_DEFAULT: usize = 3;

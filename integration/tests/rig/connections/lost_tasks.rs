@@ -13,7 +13,8 @@ const SLOW: Duration = Duration::from_secs(120);
 
 /// Grants a WebSocket, and then stays silent.
 const UPGRADE: &str = "read line; \
-    printf 'HTTP/1.1 101 x\\r\\nUpgrade: websocket\\r\\nConnection: upgrade\\r\\n\\r\\n'; cat >/dev/null";
+    printf 'HTTP/1.1 101 x\\r\\nUpgrade: websocket\\r\\nConnection: upgrade\\r\\n\\r\\n'; \
+    cat >/dev/null";
 
 /// Where `hold.py` runs.
 #[derive(Clone, Copy)]
