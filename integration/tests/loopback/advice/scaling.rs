@@ -75,7 +75,7 @@ fn check_invalid_specs_are_rejected(cluster: &Cluster) -> Result<()> {
         ("--mode global --canary 1", "only a replicated service"),
         ("--mode global --autoscale max=2,cpu=1", "only a replicated service"),
         ("--limit-cpu 1 --autoscale max=2,cpu=1", "lower the target"),
-        (&format!("{volume} --autoscale max=2,cpu=1"), "different data"),
+        (&format!("{volume} --replicas-max-per-node 1 --autoscale max=2,cpu=1"), "different data"),
         (&format!("{exclusive} --autoscale max=2,cpu=1"), "is exclusive"),
         (&format!("{exclusive} --canary 1"), "is exclusive"),
     ] {

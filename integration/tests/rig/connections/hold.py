@@ -12,6 +12,7 @@ import selectors
 import socket
 import sys
 import time
+from typing import cast
 
 UPGRADE = "Connection: upgrade\r\nUpgrade: websocket\r\n\r\n"
 
@@ -43,5 +44,5 @@ while time.monotonic() < deadline:
             selector.register(listener.accept()[0], selectors.EVENT_READ)
         else:
             selector.unregister(key.fileobj)
-            key.fileobj.close()
+            cast(socket.socket, key.fileobj).close()
             ended += 1

@@ -6,7 +6,7 @@
 //! (`waits`), and whether all replicas use the same copy (`is_sole`). See `design/volumes.md`.
 
 use cluster_state::State;
-use types::container::Mount;
+use types::container::{Mount, MountKind};
 use types::service::UpdateOrder;
 use types::settings::{self, Carrier};
 use types::{Claim, Node, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId};
@@ -114,16 +114,17 @@ fn keeps_stored_mounts(stored: &ServiceSpec, spec: &ServiceSpec) -> bool {
 }
 
 /// Rejects an autoscaled service whose replicas could write to separate copies of a volume, unless
-/// the mount opts in. By default, a single replica waits for the node that has its volume, whereas
-/// one of several replicas does not. That protection must not depend on the load.
+/// the mount opts in. Otherwise the load would decide which data can be reached.
 fn check_autoscale(state: &State, task: &Task) -> Result<()> {
     let replicas = task.service_spec.options.autoscale.map_or(1, |autoscale| autoscale.max);
     let volumes = volume_claims::uses_under(state, task, ServiceMode::Replicated { replicas });
 
-    // An image volume belongs to one replica, also while its node is lost and no task waits for it.
-    for volume in volumes.iter().filter(|volume| !volume.is_image()) {
-        let has_copy_per_node = volume.slot.is_some() && !volume.waits;
-        if has_copy_per_node && !volume.mount.readonly && volume.mount.copies().is_none() {
+    // A member has a copy of its own by design, and so does each replica of an image volume.
+    let is_member = types::members::is_member(&task.service_spec);
+    let named = volumes.iter().filter(|volume| volume.mount.kind == MountKind::Volume);
+    for volume in named.filter(|volume| !is_member && !volume.is_image()) {
+        let has_copy_per_node = volume.slot.is_some() && !volume.is_sole;
+        if has_copy_per_node && !volume.mount.readonly && !volume.mount.has_chosen_placement() {
             return refuse(
                 &format!(
                     "autoscaled replicas on different nodes would see different data in \
