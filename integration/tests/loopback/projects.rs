@@ -288,16 +288,28 @@ fn a_deployers_build_under_another_name_reaches_only_their_own_stack() -> Result
 fn a_refused_deploy_leaves_no_image_and_moves_no_tag() -> Result<()> {
     let team = Team::new()?;
     let main = team.ship("live", "main")?;
-    team.ok("service create -d --name other -p 8080:80 busybox")?;
     let stored = || team.ok("image ls --format {{.ID}},{{.Status}},{{.Projects}}");
     let before = stored()?;
 
     team.commit("branch")?;
-    team.declare(&format!("{BUILT}, ports: ['8080:80']"))?;
-    for project in ["trial", "live"] {
-        assert_has(team.ends(1, &format!("compose -p {project} up -d --build"))?, "8080");
+    for (project, port) in [("trial", "8080"), ("live", "8081")] {
+        team.declare(&format!("{BUILT}, ports: ['{port}:80']"))?;
+        let deploy = format!("compose -p {project} up -d --build");
+
+        // Another service takes the port during the build.
+        fs::write(team.cluster.dir().join("hold"), "")?;
+        let mut building = team.start(project, &deploy, "building image")?;
+        team.ok(&format!("service create -d --name other{port} -p {port}:80 busybox"))?;
+        team.end_build()?;
+        assert_eq!(building.wait()?.code(), Some(1));
+        assert_has(team.read(project), port);
         assert_eq!(stored()?, before);
         assert!(team.read("calls").ends_with("image tag -- sha256:earlier web\n"));
+
+        // The next attempt is refused before its build.
+        fs::remove_file(team.cluster.dir().join("calls"))?;
+        assert_has(team.ends(1, &deploy)?, port);
+        assert!(!team.read("calls").contains("build"), "{}", team.read("calls"));
     }
 
     team.declare(BUILT)?;
