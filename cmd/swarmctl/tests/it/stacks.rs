@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use wire::api::*;
-use wire::swarm::v1::{ResolveImageRequest, ResolveImageResponse};
+use wire::swarm::v1::{
+    ListLocalVolumesRequest, LocalVolume, ResolveImageRequest, ResolveImageResponse,
+};
 
 use crate::commands::{LIST, NODES, SERVICES};
 use crate::fake_manager::{RESOLVE, Script, run, run_at, whole};
@@ -69,9 +71,11 @@ async fn an_invalid_schedule_is_reported_with_its_compose_key() {
 
 fn empty_cluster() -> Script {
     const NETWORKS: &str = "/docker.swarmkit.v1.Control/ListNetworks";
+    const VOLUMES: &str = "/swarm.v1.Volumes/List";
     Script::default()
         .unary(LIST, |_: ListServicesRequest| Ok(ListServicesResponse::default()))
         .stream(SERVICES, |_: ListServicesRequest, _| whole(Vec::<Service>::new()))
+        .stream(VOLUMES, |_: ListLocalVolumesRequest, _| whole(Vec::<LocalVolume>::new()))
         .unary(NODES, |_: ListNodesRequest| Ok(ListNodesResponse::default()))
         .unary(NETWORKS, |_: ListNetworksRequest| Ok(ListNetworksResponse::default()))
 }
