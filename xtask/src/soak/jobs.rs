@@ -246,11 +246,11 @@ mod tests {
             jobs.into_iter().filter_map(seed_of).collect()
         };
 
-        let [repeated, other] = seeds_after("FAILED").try_into().unwrap();
+        let [repeated, other, _] = seeds_after("FAILED").try_into().unwrap();
         assert_eq!(repeated, "1700");
         assert_ne!(other, "1700");
 
-        let [fresh, _] = seeds_after("passed").try_into().unwrap();
+        let [fresh, _, _] = seeds_after("passed").try_into().unwrap();
         assert_ne!(fresh, "1700");
     }
 

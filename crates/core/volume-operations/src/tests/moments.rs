@@ -146,6 +146,8 @@ fn the_volumes_of_a_project_take_turns_if_their_copies_would_not_fit_together() 
             let snapshot = types::backup::Snapshot { bytes: 600, ..Default::default() };
             world.edit(operation, |operation| operation.outcome.snapshots = vec![snapshot]);
         }
+        // The controller learns of the edits with the next commit.
+        world.commit(Vec::new());
 
         world.wait(3 * HOUR);
         assert_eq!(world.captured_with("rows").len(), expected);
