@@ -640,9 +640,10 @@ proptest! {
             }
         }
         sync(&mut subscription, &harness.registry, &mut attached);
-        // A node remembers its address after it has left its last network.
+        // A node remembers the addresses after it has left its last network.
         if attached.networks.is_empty() {
             attached.host = None;
+            attached.senders = crate::Senders::default();
         }
         prop_assert_eq!(&attached, &harness.known(HERE));
         let afresh = Registry::new(&harness.state);

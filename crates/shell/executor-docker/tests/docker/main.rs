@@ -575,8 +575,10 @@ async fn drivers_of_enabled_plugins_are_offered() {
             "Feature volume-content",
             "Feature local-snapshots",
             "Feature undelete",
+            "Feature path-reports",
             "Image cluster-store",
             "Feature host-path",
+            "Feature host-ports-on-localhost",
             "Runtime one-off"
         ]
     );

@@ -20,7 +20,15 @@ async fn reports_the_network_and_file_limitations_of_a_rootless_engine() {
     let names: Vec<_> = described.plugins.iter().map(|plugin| plugin.name()).collect();
     assert_eq!(
         names,
-        ["run-options", "shared-networks", "standalone", "cluster-store", "host-path", "one-off"]
+        [
+            "run-options",
+            "shared-networks",
+            "standalone",
+            "cluster-store",
+            "host-path",
+            "host-ports-on-localhost",
+            "one-off"
+        ]
     );
     assert!(described.conditions().network_problem().unwrap().contains("rootless"));
 
