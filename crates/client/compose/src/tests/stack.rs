@@ -541,6 +541,14 @@ fn the_backup_of_a_volume_becomes_labels_of_its_mounts() {
 }
 
 #[test]
+fn volumes_from_is_refused_if_it_would_share_nothing() {
+    let file = "services: {db: {image: postgres}, dump: {image: a, volumes_from: [db]}}";
+
+    let refusal = stack(&[file]).unwrap_err().to_string();
+    assert!(refusal.contains("only the image of db declares"), "{refusal}");
+}
+
+#[test]
 fn accepts_keys_that_earlier_releases_rejected() {
     let file = "
 services:

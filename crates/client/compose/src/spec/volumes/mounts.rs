@@ -109,12 +109,19 @@ pub(in crate::spec) fn inherit(b: &mut Builder<'_>) -> Result<()> {
                 return entry
                     .fail(format!("it leads to a cycle or to more than {INHERITED_MAX} services"));
             }
-            b.context.warn(
-                &entry,
-                format_args!("volumes that only the image of {name} declares are not shared"),
-            );
+
+            // Without a volume in the file, the key can only mean those of the image.
+            let items = other.items_of("volumes")?;
+            let unshared = format!("volumes that only the image of {name} declares are not shared");
+            if items.is_empty() && other.items_of("volumes_from")?.is_empty() {
+                let hint = "list the paths of those volumes under the volumes of that service";
+                b.context.refuse_because(&entry, unshared, hint);
+            } else {
+                b.context.warn(&entry, unshared);
+            }
+
             let read_only = read_only || mode == "ro";
-            for item in other.items_of("volumes")? {
+            for item in items {
                 if targets.insert(target_of(&item)) {
                     volume(b, name, &item, read_only)?;
                 }
