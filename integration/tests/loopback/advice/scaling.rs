@@ -68,6 +68,7 @@ fn replicas_follow_the_cpu_use_of_tasks() -> Result<()> {
 
 fn check_invalid_specs_are_rejected(cluster: &Cluster) -> Result<()> {
     let volume = "--mount type=volume,src=data,dst=/d";
+    let path = "--mount type=bind,src=/srv/data,dst=/d";
     let exclusive = format!("{volume},volume-label={}=true", types::claim::EXCLUSIVE_LABEL);
     for (flags, cause) in [
         ("--autoscale min=0,max=1", "needs a route"),
@@ -76,6 +77,7 @@ fn check_invalid_specs_are_rejected(cluster: &Cluster) -> Result<()> {
         ("--mode global --autoscale max=2,cpu=1", "only a replicated service"),
         ("--limit-cpu 1 --autoscale max=2,cpu=1", "lower the target"),
         (&format!("{volume} --replicas-max-per-node 1 --autoscale max=2,cpu=1"), "different data"),
+        (&format!("{path} --replicas-max-per-node 1 --autoscale max=2,cpu=1"), "in host path"),
         (&format!("{exclusive} --autoscale max=2,cpu=1"), "is exclusive"),
         (&format!("{exclusive} --canary 1"), "is exclusive"),
     ] {

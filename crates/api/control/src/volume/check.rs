@@ -42,14 +42,15 @@ pub(crate) fn check(
     }
 
     // A member of a set is the only user of its copies, whatever its mounts say.
-    let shared = if types::members::is_member(spec) { Vec::new() } else { uses(state, &task) };
-    for volume in &shared {
-        if volume_claims::is_exclusive(volume.mount) {
-            check_exclusive(spec, volume)?;
+    if !types::members::is_member(spec) {
+        for volume in &uses(state, &task) {
+            if volume_claims::is_exclusive(volume.mount) {
+                check_exclusive(spec, volume)?;
+            }
+            copies::check(state, spec, volume)?;
         }
-        copies::check(state, spec, volume)?;
+        check_autoscale(state, &task)?;
     }
-    check_autoscale(state, &task)?;
 
     // A service that is in conflict already can still be scaled down or corrected step by step.
     if let Some(conflict) = find_conflict(state, id, spec)
@@ -119,26 +120,26 @@ fn check_autoscale(state: &State, task: &Task) -> Result<()> {
     let replicas = task.service_spec.options.autoscale.map_or(1, |autoscale| autoscale.max);
     let volumes = volume_claims::uses_under(state, task, ServiceMode::Replicated { replicas });
 
-    // A member has a copy of its own by design, and so does each replica of an image volume.
-    let is_member = types::members::is_member(&task.service_spec);
-    let named = volumes.iter().filter(|volume| volume.mount.kind == MountKind::Volume);
-    for volume in named.filter(|volume| !is_member && !volume.is_image()) {
-        let has_copy_per_node = volume.slot.is_some() && !volume.is_sole;
-        if has_copy_per_node && !volume.mount.readonly && !volume.mount.has_chosen_placement() {
-            return refuse(
-                &format!(
-                    "autoscaled replicas on different nodes would see different data in \
-                     volume {:?}",
-                    volume.mount.source
-                ),
-                &format!(
-                    "give each replica its own volume with {{{{.Task.Slot}}}} in the name, or {}",
-                    copies::CONFIRMATION_HINT
-                ),
-            );
-        }
-    }
-    Ok(())
+    // Each replica has an image volume of its own by design.
+    let is_split = |volume: &&VolumeUse<'_>| {
+        let has_copy_per_node = volume.slot.is_some() && !volume.is_sole && !volume.is_image();
+        has_copy_per_node && !volume.mount.readonly && !volume.mount.has_chosen_placement()
+    };
+    let Some(mount) = volumes.iter().find(is_split).map(|volume| volume.mount) else {
+        return Ok(());
+    };
+
+    let kind = if mount.kind == MountKind::Bind { "host path" } else { "volume" };
+    refuse(
+        &format!(
+            "autoscaled replicas on different nodes would see different data in {kind} {:?}",
+            mount.source
+        ),
+        &format!(
+            "give each replica its own {kind} with {{{{.Task.Slot}}}} in the name, or {}",
+            copies::CONFIRMATION_HINT
+        ),
+    )
 }
 
 /// Why the first task of a spec could never run where its data, or that of its group, is.
