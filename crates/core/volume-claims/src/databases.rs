@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use types::container::Mount;
-use types::{ServiceSpec, image};
+use types::{ServiceSpec, image, image_volume};
 
 use crate::continuity::written_mounts;
+use crate::mounts::VolumeUse;
 use crate::upgrades::image_of;
 
 /// Databases that can open each other's files.
@@ -158,6 +159,19 @@ pub(crate) fn data_directories(spec: &ServiceSpec) -> Vec<&Mount> {
     mounts
         .filter(|mount| directory_within(spec, mount).is_some() || is_usual_target(&mount.target))
         .collect()
+}
+
+/// Returns whether a server would create a new database if it found this volume empty. A member of
+/// a set fetches the data from the others instead.
+pub fn initializes(spec: &ServiceSpec, volume: &VolumeUse<'_>) -> bool {
+    if !runs_server(spec) || types::members::is_member(spec) {
+        return false;
+    }
+
+    match image_volume::parse(&volume.volume).and_then(|name| name.target()) {
+        Some(target) => is_usual_target(&target),
+        None => data_directories(spec).contains(&volume.mount),
+    }
 }
 
 fn is_usual_target(target: &str) -> bool {

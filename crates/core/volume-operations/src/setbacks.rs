@@ -4,9 +4,10 @@
 //! no setback ── a node's observation ──> setback ── a restore, or a pin ──> no setback
 //! ```
 //!
-//! A setback stops no task. It is stored in the claim with the last good backup, and only a user's
-//! choice ends it. Each choice begins a generation, and observations about earlier generations do
-//! not count. See `design/data-history.md`.
+//! A setback stops no task, but a database does not start on an emptied volume. It is stored in the
+//! claim with the last good backup, and only a user's choice ends it. Each choice begins a
+//! generation, and observations about earlier generations do not count. See
+//! `design/data-history.md`.
 
 use cluster_state::{Action, State};
 use types::data_history::{Cause, DataHistory, Setback, StoredBackup};

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use super::{app, assert_has, ctl, wait_listed, with_files};
+use super::{IMAGE, app, assert_has, ctl, deploy_on_worker, exec, wait_listed, with_files};
 use crate::node_loss::advice;
 
 const STATUS: &str = "backup status --format={{.Volume}}={{.Status}}";
@@ -50,6 +50,50 @@ fn emptied_volumes_are_reported_until_they_are_restored_or_accepted() -> Result<
     ctl(&cluster, 0, &accept)?.ok()?;
     restart()?;
     assert!(!ctl(&cluster, 0, "alert ls")?.ok()?.contains("backwards"));
+    Ok(())
+}
+
+/// Its command never reaches the server, but names it.
+const DATABASE: &str = "
+services:
+  db:
+    image: redis:test
+    command: [sh, -c, 'touch /data/initialized; sleep 900; redis-server']
+    stop_signal: SIGKILL
+    volumes: [rows:/data]
+volumes: {rows: {}}
+";
+
+#[test]
+#[ignore = "soak: runs restic many times"]
+fn a_database_does_not_start_on_an_emptied_volume_before_the_user_has_chosen() -> Result<()> {
+    let Some((cluster, _)) = with_files()? else {
+        return Ok(());
+    };
+    cluster.rig()?.docker(2, &["tag", IMAGE, "redis:test"])?.ok()?;
+    deploy_on_worker(&cluster, DATABASE)?;
+    let db = |script| exec(&cluster, 2, "shop_db", &["sh", "-c", script]);
+    let empty_and_restart = || {
+        ctl(&cluster, 0, "volume backup shop_rows")?.ok()?;
+        db("rm /data/*")?;
+        ctl(&cluster, 0, "service update -d --force --no-resolve-image shop_db")?.ok()?;
+
+        wait_listed(&cluster, 0, "service ps --no-trunc shop_db", "has gone backwards")?;
+        assert_eq!(cluster.rig()?.containers(2, "shop_db")?, Vec::<String>::new());
+        ctl(&cluster, 0, "volume inspect shop_rows")?.ok()
+    };
+
+    db("echo order > /data/rows")?;
+    let problems = empty_and_restart()?;
+    let restore =
+        advice("restore it with `swarmctl volume restore {source} --snapshot {id}`", &problems)?;
+    ctl(&cluster, 0, &restore)?.ok()?;
+    assert_eq!(db("cat /data/rows")?, "order");
+
+    let problems = empty_and_restart()?;
+    let accept = advice("data with `swarmctl volume pin {volume} {node}{slot}`", &problems)?;
+    ctl(&cluster, 0, &accept)?.ok()?;
+    assert_eq!(db("ls /data/*")?, "/data/initialized");
     Ok(())
 }
 

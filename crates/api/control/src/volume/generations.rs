@@ -168,6 +168,10 @@ pub fn check_start(
         }
     }
 
+    if let Some(reason) = super::setbacks::wait_reason(state, task, &request.empty_volumes) {
+        return Ok(wait(reason));
+    }
+
     Ok(pb::CheckStartResponse {
         wait_reason: String::new(),
         copies: encode_records(state, &volume_claims::record_updates(state, claims, node, &stored)),

@@ -4,7 +4,7 @@
 use cluster_state::{Action, Draft, State};
 use types::data_history::Cause;
 use types::generation::COPY_RECORDS_MAX;
-use types::{Claim, Entropy, NodeId, Refusal, TaskId};
+use types::{Claim, Entropy, NodeId, Refusal, Task, TaskId};
 use volume_operations::{recorded_number, setbacks};
 use wire::swarm::v1 as pb;
 
@@ -105,6 +105,22 @@ pub fn before_start(state: &State, node: NodeId, request: &pb::CheckStartRequest
         .filter(|claim| claim.node == node)
         .filter_map(|claim| setbacks::after_empty_start(state, claim, task))
         .collect()
+}
+
+/// Returns why a database must not start: it would create a new one in place of the one that was
+/// deleted. Other programs start, because their volumes may be empty by design, as a queue's is.
+pub(super) fn wait_reason(state: &State, task: &Task, empty_volumes: &[String]) -> Option<String> {
+    let uses = volume_claims::uses(state, task);
+    let Refusal { cause, hint } = uses
+        .iter()
+        .filter(|used| empty_volumes.contains(&used.volume))
+        .filter(|used| volume_claims::databases::initializes(&task.service_spec, used))
+        .filter_map(|used| used.claim(state))
+        .filter(|claim| {
+            claim.history.setback.as_ref().is_some_and(|found| found.cause != Cause::NoRecord)
+        })
+        .find_map(|claim| setbacks::describe(state, claim))?;
+    Some(format!("{cause}; hint: {hint}"))
 }
 
 /// Stores the setbacks of [`before_start`].

@@ -156,14 +156,17 @@ impl rpc::v1::volumes_server::Volumes for VolumesApi {
         let state = self.control.read().await?;
         let answer = generations::check_start(&state, node, request.clone()).or_status()?;
 
-        // The task is about to fill its volumes, so an empty one must be on record first.
-        if answer.wait_reason.is_empty()
-            && !setbacks::before_start(&state, node, &request).is_empty()
+        if !answer.wait_reason.is_empty()
+            || setbacks::before_start(&state, node, &request).is_empty()
         {
-            self.control
-                .edit(|draft: &mut _| setbacks::record_start(draft, node, &request))
-                .await?;
+            return Ok(Response::new(answer));
         }
+
+        // The task is about to fill its volumes, so an empty one must be on record first. That
+        // record may change the answer.
+        self.control.edit(|draft: &mut _| setbacks::record_start(draft, node, &request)).await?;
+        let state = self.control.read().await?;
+        let answer = generations::check_start(&state, node, request).or_status()?;
         Ok(Response::new(answer))
     }
 }
