@@ -357,6 +357,19 @@ fn data_that_an_engine_cannot_keep_is_reported_and_not_replaced_unasked() -> any
     ensure!(refusal.contains("the next task starts without /rows"), "{refusal}");
     assert_eq!(cluster.wait_running(0, "db", 1, SOON)?[0].id, before[0].id);
 
+    // After a crash, no task starts without the files, and they can still be copied out.
+    let rig = cluster.rig()?;
+    let container = rig.containers(engine.host, "db")?.pop().context("it has no container")?;
+    rig.docker(engine.host, &["exec", &container, "sh", "-c", "echo order > /rows/1"])?.ok()?;
+    rig.docker(engine.host, &["kill", &container])?.ok()?;
+    wait_replaced(&cluster, "db", "/rows is in the last task's container")?;
+    ensure!(cluster.ctl(0, &["alert", "ls"])?.out.contains("volume-not-kept"));
+    cluster.ctl(0, &["service", "update", "--force", "db"])?.refused(1)?;
+    cluster.ctl(0, &["service", "scale", "db=0"])?.refused(1)?;
+    let archive = rig.docker(engine.host, &["cp", &format!("{container}:/rows/1"), "-"])?.ok()?;
+    ensure!(archive.contains("order"), "{archive}");
+
     let decline = "--container-label-add=swarm.volume.image=false";
-    cluster.ctl_ok(0, &["service", "update", "--update-monitor=1ms", decline, "db"]).map(drop)
+    cluster.ctl_ok(0, &["service", "update", "--update-monitor=1ms", decline, "db"])?;
+    cluster.wait_running(0, "db", 1, SOON).map(drop)
 }

@@ -2,7 +2,7 @@
 
 use cluster_state::{Record, State};
 use types::container::{Mount, MountKind};
-use types::{ServiceSpec, TaskState, image_volume};
+use types::{ServiceMode, ServiceSpec, image_volume};
 use volume_claims::continuity::{
     holds_data, is_plain_anonymous, is_same_data, mount_at, mounts_data, mounts_of, node_path,
 };
@@ -28,18 +28,16 @@ pub(super) fn left(before: &State, after: &State, change: &ServiceChange<'_>) ->
     effects
 }
 
-/// Returns the data that is lost because the change replaces a task on a stock engine.
+/// Returns the data that is lost because the change replaces or removes a task on a stock engine.
 pub(super) fn dropped(before: &State, change: &ServiceChange<'_>) -> Option<Effect> {
     let (old, new) = change.old.zip(change.new)?;
-    if (old.task == new.task && old.endpoint == new.endpoint) || !image_volume::are_kept(new) {
+    let is_stopped = new.mode == ServiceMode::Replicated { replicas: 0 };
+    if !(is_stopped || stock_engines::replaces_tasks(old, new)) || !image_volume::are_kept(new) {
         return None;
     }
 
-    let services = before.services().by_name(change.name);
-    let data = services
-        .flat_map(|service| before.tasks().of_service(service.id))
-        .filter(|task| task.status.state == TaskState::Running)
-        .find_map(|task| stock_engines::data_of(before, task))?;
+    let service = before.services().by_name(change.name).next()?;
+    let data = stock_engines::data_of(before, service.id)?;
     Some(Effect::DataDropped { what: data.what, node: before.node_name(data.node) })
 }
 

@@ -84,9 +84,7 @@ impl ServiceView<'_> {
         if claims.any(|claim| Some(claim.node) != task.node_id) {
             return Absence::Lost;
         }
-        if volume_claims::blocks_successor(self.view, task, &task.service_spec)
-            || volume_claims::stock_engines::awaited_data(self.view, task).is_some()
-        {
+        if volume_claims::blocks_successor(self.view, task, &task.service_spec) {
             return Absence::Bound;
         }
 

@@ -30,7 +30,7 @@ pub fn moves_without_gap(view: &State, task: &Task) -> bool {
         && !types::members::is_member(spec)
         && !has_one_writer(view, spec)
         && service.is_none_or(|service| !has_one_writer(view, &service.spec))
-        && volume_claims::pinned_volume(view, task).is_none()
+        && !volume_claims::is_bound_by_data(view, task)
 }
 
 /// Returns whether a spec has a writable mount that outlives its task.

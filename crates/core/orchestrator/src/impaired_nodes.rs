@@ -120,7 +120,7 @@ fn is_free(view: &State, task: &Task) -> bool {
         && restart_policy(spec).condition != RestartCondition::None
         && !types::members::is_member(spec)
         && types::shared_network::Role::of(spec).is_none()
-        && volume_claims::pinned_volume(view, task).is_none()
+        && !volume_claims::is_bound_by_data(view, task)
 }
 
 /// Whether the task replaces one that was evicted.

@@ -9,7 +9,8 @@
 //! scheduled job applies this to each run. It keeps the current run, runs that overlap it, and as
 //! many earlier ones as its history setting specifies.
 //!
-//! In either case, a slot keeps the evidence that a built image may have changed its data.
+//! In either case, a slot keeps the evidence that a built image may have changed its data, and
+//! the task whose container on a stock engine has the data that the next task waits for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use types::{
     Cluster, NodeId, Service, ServiceId, ServiceMode, SlotKey, Task, TaskId, TaskState, Timestamp,
 };
 use volume_claims::applications::is_evidence_of_change;
+use volume_claims::stock_engines::is_left_with_data;
 
 use crate::budget::{Budget, Guarded};
 use crate::job_deadline::Deadline;
@@ -282,6 +284,7 @@ fn deletable_records(view: &State, id: ServiceId, key: SlotKey, now: Timestamp) 
         if let Some(service) = service {
             deletable.retain(|task| !is_evidence_of_change(view, service, task, &oldest_first));
         }
+        deletable.retain(|task| !is_left_with_data(view, task));
         return deletable;
     };
 

@@ -182,7 +182,7 @@ impl<'a> ServiceView<'a> {
 
     /// Whether a volume keeps the task and its replacements on its node.
     pub(crate) fn is_pinned(&self, task: &Task) -> bool {
-        volume_claims::pinned_volume(self.view, task).is_some()
+        volume_claims::is_bound_by_data(self.view, task)
     }
 
     /// Whether the task's node is being drained.

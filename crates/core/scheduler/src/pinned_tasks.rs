@@ -9,6 +9,7 @@ use cluster_state::{Change, State};
 use types::members::is_member;
 use types::shared_network::Role;
 use types::{NodeId, Task, TaskId, TaskState, image_volume};
+use volume_claims::stock_engines::is_stock_engine;
 
 /// What the latest review of a task depended on. A review decides to which node, if any, the task's
 /// volumes pin it.
@@ -35,6 +36,8 @@ pub(crate) struct PinnedTasks {
     image_volumes: BTreeSet<String>,
     /// Those that were claimed since the last plan. Their tasks may be waiting already.
     new_image_volumes: BTreeSet<String>,
+    /// Whether a node is or was a stock engine.
+    has_stock_engine: bool,
 }
 
 impl PinnedTasks {
@@ -42,7 +45,11 @@ impl PinnedTasks {
     pub(crate) fn new(view: &State) -> Self {
         let claimed = view.claims().iter().map(|claim| &claim.volume);
         let image_volumes = claimed.filter(|name| image_volume::parse(name).is_some());
-        Self { image_volumes: image_volumes.cloned().collect(), ..Self::default() }
+        Self {
+            image_volumes: image_volumes.cloned().collect(),
+            has_stock_engine: view.nodes().iter().any(|node| is_stock_engine(node)),
+            ..Self::default()
+        }
     }
 
     /// Marks the waiting tasks whose image volumes were claimed since the last plan.
@@ -60,12 +67,18 @@ impl PinnedTasks {
     }
 
     fn awaits_review(&self, task: &Task) -> bool {
-        is_waiting(task) && (volume_claims::needs_review(task) || self.has_image_volume(task))
+        is_waiting(task) && (volume_claims::needs_review(task) || self.may_have_image_volume(task))
     }
 
-    fn has_image_volume(&self, task: &Task) -> bool {
+    fn may_have_image_volume(&self, task: &Task) -> bool {
         if self.image_volumes.is_empty() || !image_volume::are_kept(&task.service_spec) {
             return false;
+        }
+
+        // A stock engine claims none, so only the volumes of other services tell of an image's data.
+        if self.has_stock_engine && task.service_id.is_some() && !task.service_spec.mode.is_global()
+        {
+            return true;
         }
 
         let prefix = image_volume::slot_prefix(&task.service_annotations().name, task.slot);
@@ -89,6 +102,9 @@ impl PinnedTasks {
             } else if self.image_volumes.insert(volume.clone()) {
                 self.new_image_volumes.insert(volume.clone());
             }
+        }
+        if let Change::Node(diff) = change {
+            self.has_stock_engine |= is_stock_engine(diff.latest());
         }
         if self.reviews.is_empty() {
             return;

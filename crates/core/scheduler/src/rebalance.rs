@@ -221,6 +221,7 @@ fn skip_reason(view: &State, service: &Service) -> Option<SkipReason> {
     if volume_claims::follows_data(&service.spec)
         || volume_claims::selecting_paths(&service.spec).next().is_some()
         || volume_claims::has_image_volumes(view, &service.spec)
+        || volume_claims::stock_engines::data_of(view, service.id).is_some()
     {
         return Some(SkipReason::Volumes);
     }

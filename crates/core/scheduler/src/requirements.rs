@@ -188,6 +188,7 @@ pub(crate) fn preemptible(task: &Task) -> Option<Priority> {
         && schedule.is_none_or(|runs| runs.concurrency != Concurrency::Allow)
         && !spec.mode.is_global()
         && !volume_claims::follows_data(spec)
+        && volume_claims::stock_engines::unnamed_data(spec).is_none()
         && !types::members::is_member(spec)
         && shared_network::Role::of(spec).is_none()
         && policy.is_none_or(|restart| restart.condition != RestartCondition::None);

@@ -14,6 +14,7 @@ use types::{NodeId, Task};
 use crate::member_copies;
 use crate::mounts::{VolumeUse, uses};
 use crate::path_nodes::{last_node_with, path_nodes};
+use crate::stock_engines::{DroppedData, left_data};
 use crate::unpinned::{earlier_writers, last_node};
 
 /// The nodes that a task's volumes require or prefer.
@@ -73,10 +74,19 @@ pub enum VolumeConflict {
         /// Slot of the member that waits.
         slot: u64,
     },
+    /// The container of the last task has data that its stock engine gives to no other task.
+    LeftInContainer {
+        /// Name of the service.
+        service: String,
+        /// The node with that container.
+        node: NodeId,
+        /// A path in the container, or a description.
+        what: String,
+    },
 }
 
 impl VolumeConflict {
-    /// Returns the name of the volume or set that causes the conflict.
+    /// Returns the name of the volume, set or service that causes the conflict.
     pub fn volume(&self) -> &str {
         match self {
             Self::Split(_, required) | Self::Ambiguous(required) => &required.volume,
@@ -84,6 +94,7 @@ impl VolumeConflict {
             Self::NoCommonNode(volume) | Self::Replicating(volume) => volume,
             Self::NoNodeForMember { set, .. } => set,
             Self::UnknownPath { path, .. } => path,
+            Self::LeftInContainer { service, .. } => service,
         }
     }
 
@@ -111,6 +122,11 @@ impl VolumeConflict {
             Self::UnknownPath { path, node: None } => {
                 format!("the service that writes to {path} has no node yet")
             }
+            Self::LeftInContainer { node, what, .. } => format!(
+                "{what} is in the last task's container on node {}, whose stock Docker Engine \
+                 gives the next task an empty volume",
+                view.node_name(*node)
+            ),
             Self::SharedCopy { volume, .. } => {
                 format!("another member has the same copy of volume {volume:?}")
             }
@@ -178,6 +194,11 @@ pub fn binding(
     task: &Task,
     is_allowed: &dyn Fn(NodeId) -> bool,
 ) -> Result<Binding, VolumeConflict> {
+    if let Some(DroppedData { node, what, .. }) = left_data(view, task) {
+        let service = task.service_annotations().name.clone();
+        return Err(VolumeConflict::LeftInContainer { service, node, what });
+    }
+
     let mut volumes = uses(view, task);
     check_not_held(view, task, &volumes)?;
     if let Some(shared) = volumes.iter().find(|used| member_copies::is_taken(view, task, used)) {

@@ -9,7 +9,7 @@ use types::{ServiceSpec, Task};
 use crate::continuity::{Place, writes, written_places};
 use crate::image_data::ImageData;
 use crate::mounts::{VolumeUse, is_exclusive, named_volumes, uses};
-use crate::{servers, sole_writer};
+use crate::{servers, sole_writer, stock_engines};
 
 /// Whether the task waits for this volume, and the volume is pinned to the task's node.
 fn is_pinned_here(view: &State, task: &Task, used: &VolumeUse<'_>) -> bool {
@@ -23,6 +23,11 @@ pub fn pinned_volume(view: &State, task: &Task) -> Option<String> {
         .into_iter()
         .find(|used| is_pinned_here(view, task, used))
         .map(|used| used.volume)
+}
+
+/// Whether a task's data keeps it on its current node, because no replacement could start elsewhere.
+pub fn is_bound_by_data(view: &State, task: &Task) -> bool {
+    pinned_volume(view, task).is_some() || stock_engines::awaited_data(view, task).is_some()
 }
 
 /// Whether a successor with this spec must wait until the node reports the end of the task, however

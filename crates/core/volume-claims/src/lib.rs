@@ -58,7 +58,8 @@ pub use assignment::{claim_step, with_late_writes};
 pub use binding::{Binding, RequiredNodes, VolumeConflict, binding, holders, planned_nodes};
 pub use copies::{FIRST_COPY, is_limited_per_node, is_single_copy, separate_copies};
 pub use fence::{
-    blocks_successor, must_exist, pinned_volume, required_image_volumes, stopping_writer,
+    blocks_successor, is_bound_by_data, must_exist, pinned_volume, required_image_volumes,
+    stopping_writer,
 };
 pub use generations::{
     Data, GenerationKeeper, Obstacle, claims_with_rejoined_copies, has_rejoined_with_copy,

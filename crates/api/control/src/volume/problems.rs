@@ -183,6 +183,7 @@ pub(super) fn on_conflict(state: &State, conflict: &VolumeConflict) -> String {
             "a node answers within seconds if it is up and its engine lists its volumes; to start \
              without it, add the constraint node.id!={node}"
         ),
+        VolumeConflict::LeftInContainer { service, .. } => remedy_for_dropped_data(service),
         VolumeConflict::Held(_) => "wait for the restore or the move to end".to_owned(),
         VolumeConflict::SharedCopy { slot, .. } => hint::separate_copy(volume, *slot),
         VolumeConflict::Replicating(_) => super::replication::remedy(state, volume),
@@ -298,20 +299,24 @@ fn divergence(state: &State, volume: &str, user: &User<'_>) -> Option<pb::Volume
 /// of the service.
 pub fn dropped_data(state: &State) -> Vec<(&str, pb::VolumeProblem)> {
     let mut problems = Vec::new();
-    for DroppedData { service, node, what } in stock_engines::dropped_data(state) {
+    for DroppedData { task, node, what } in stock_engines::dropped_data(state) {
+        let service = task.service_annotations().name.as_str();
         let node = host(state, node);
         let message = format!(
             "service {service} keeps {what} in an anonymous volume on node {node}, whose stock \
              Docker Engine gives the next task an empty one"
         );
-        let label = format!("{}=false", types::image_volume::LABEL);
-        let hint = format!(
-            "copy the files out of the container, and then mount a named volume there; if they are \
-             not needed, run `swarmctl service update --container-label-add {label} {service}`"
-        );
-        problems.push((service, problem("not-kept", message, hint)));
+        problems.push((service, problem("not-kept", message, remedy_for_dropped_data(service))));
     }
     problems
+}
+
+fn remedy_for_dropped_data(service: &str) -> String {
+    let label = format!("{}=false", types::image_volume::LABEL);
+    format!(
+        "copy the files out of the container, and then mount a named volume there; if they are not \
+         needed, run `swarmctl service update --container-label-add {label} {service}`"
+    )
 }
 
 #[cfg(test)]

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use cluster_state::Action;
 use types::container::{Mount, MountKind};
 use types::{
-    Availability, Claim, ClaimId, Cluster, ClusterSpec, Service, ServiceMode, ServiceSpec,
+    Availability, Claim, ClaimId, Cluster, ClusterSpec, Inventory, Service, ServiceMode,
+    ServiceSpec, Task, TaskId, TaskState, image_volume,
 };
+use volume_claims::stock_engines::is_left_with_data;
 
 use crate::tests::fixtures::*;
 
@@ -80,4 +82,78 @@ fn a_task_that_was_made_for_another_node_does_not_take_the_claim_along() {
 
     assert_eq!(world.err(task), "no suitable node (volume \"rows\" is on node host-1)");
     assert_eq!(world.state.claim("rows", 1).unwrap().node, node_id(1));
+}
+
+/// A stock engine as node 1, and node 2, on which the image `known` has filled its volume.
+fn world_with_stock_engine(image: &str) -> Scheduling {
+    let mut world = Scheduling::with([node(1), node(2)]);
+    world
+        .create(Cluster { feature_level: types::level::NEWEST, ..cluster(ClusterSpec::default()) });
+    world.edit_node(1, |node| {
+        Arc::make_mut(node.description.get_or_insert_default()).engine.version = "29.0.0".into();
+    });
+
+    let with_image = |number, image: &str| {
+        service(number, |spec| {
+            spec.mode = ServiceMode::Replicated { replicas: 1 };
+            spec.task.container_mut().unwrap().image = image.into();
+        })
+    };
+    let other = with_image(2, "known:1");
+    let volume = image_volume::name(&other.spec.annotations.name, 1, "/rows");
+    world.create(Claim::new(ClaimId::MIN, &volume, 1, node_id(2)));
+    let mut reports = test_state::World::with_nodes(2);
+    reports.edit_inventory(2, |inventory| inventory.local = [volume].into());
+    let inventory = reports.state.inventories().iter().next().unwrap();
+    world.create(Inventory { id: node_id(2), ..Inventory::clone(inventory) });
+    world.create(other);
+    world.create(with_image(1, image));
+    world.pending_on(2, Some(node_id(2)));
+    world.settle();
+    world
+}
+
+/// Creates the next task of the first slot of service 1, and lets the scheduler decide.
+fn next_task(world: &mut Scheduling, id: u64) -> TaskId {
+    let service = world.state.services().get(service_id(1)).unwrap();
+    let mut task = Task::new(task_id(id), service.spec.clone());
+    task.service_id = Some(service.id);
+    task.slot = 1;
+    task.status.state = TaskState::Pending;
+    task.desired_state = TaskState::Running;
+
+    world.create(task);
+    world.settle();
+    task_id(id)
+}
+
+#[test]
+fn a_task_avoids_a_stock_engine_that_would_drop_its_data() {
+    for (image, node) in [("postgres:17", 2), ("known:2", 2), ("nginx", 1)] {
+        let mut world = world_with_stock_engine(image);
+        let task = next_task(&mut world, 100);
+        assert_eq!(world.node_of(task), Some(node), "{image}");
+    }
+}
+
+#[test]
+fn a_task_waits_for_data_that_its_predecessor_has_left_on_a_stock_engine() {
+    for (image, waits) in [("postgres:17", true), ("known:2", true), ("nginx", false)] {
+        let mut world = world_with_stock_engine(image);
+        set_availability(&mut world, 2, Availability::Pause);
+        let crashed = next_task(&mut world, 100);
+        world.report(crashed, TaskState::Running);
+        world.desire(crashed, TaskState::Shutdown);
+        set_availability(&mut world, 2, Availability::Active);
+
+        let restarted = next_task(&mut world, 101);
+        assert_eq!(world.err(restarted).contains("the last task's container"), waits, "{image}");
+        assert_eq!(world.node_of(restarted).is_none(), waits, "{image}");
+        assert_eq!(is_left_with_data(&world.state, world.task(crashed)), waits, "{image}");
+
+        world.desire(restarted, TaskState::Shutdown);
+        edit_service(&mut world, |spec| spec.task.force_update += 1);
+        let updated = next_task(&mut world, 102);
+        assert!(world.node_of(updated).is_some(), "{image}");
+    }
 }
