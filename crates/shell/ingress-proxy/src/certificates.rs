@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ingress_routes::{Entry, KeyedChain, wildcard_of};
-use rustls::server::ServerSessionMemoryCache;
 
 use crate::tls::{self, PublicConfigs};
 
@@ -25,7 +24,7 @@ impl Certificates {
     pub(crate) fn load(
         entry: &Entry,
         old: Option<&Self>,
-        sessions: &Arc<ServerSessionMemoryCache>,
+        tickets: &tls::Tickets,
     ) -> (Self, Vec<String>) {
         let mut loaded = Self::default();
         let mut problems = Vec::new();
@@ -34,7 +33,7 @@ impl Certificates {
         for (host, pem) in &entry.certificates {
             let unchanged =
                 before(host).filter(|old| old.pem == *pem).map(|old| old.config.clone());
-            match unchanged.map_or_else(|| tls::public(pem, sessions), Ok) {
+            match unchanged.map_or_else(|| tls::public(pem, tickets), Ok) {
                 Ok(config) => {
                     let pem = pem.clone();
                     loaded.0.insert(host.clone(), Loaded { pem, config });

@@ -11,7 +11,6 @@ use ingress_routes::middleware::Maintenance;
 use ingress_routes::outlier::Detector;
 use ingress_routes::{Backend, Entry, KeyedChain, Matcher, Route, Table, Target, Upstream};
 use rustls::ServerConfig;
-use rustls::server::ServerSessionMemoryCache;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -39,7 +38,7 @@ const CHECKS_PER_SWEEP_MAX: usize = 4;
 /// The state of a proxy process.
 pub(crate) struct Proxy {
     view: watch::Sender<Option<Arc<View>>>,
-    sessions: Arc<ServerSessionMemoryCache>,
+    tickets: tls::Tickets,
     /// A self-signed certificate for routed hosts that have none yet.
     placeholder: OnceLock<Option<Arc<PublicConfigs>>>,
     pub(crate) local_tasks: LocalTasks,
@@ -184,7 +183,7 @@ impl Proxy {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             view: watch::Sender::new(None),
-            sessions: tls::sessions(),
+            tickets: tls::Tickets::new(),
             placeholder: OnceLock::new(),
             local_tasks: LocalTasks::default(),
             reservations: Reservations::default(),
@@ -248,7 +247,7 @@ impl Proxy {
         let loads = pools.loads;
 
         let load =
-            |entry| Certificates::load(entry, old.map(|old| &old.certificates), &self.sessions);
+            |entry| Certificates::load(entry, old.map(|old| &old.certificates), &self.tickets);
         let (certificates, problems) = table.entry.as_ref().map(load).unwrap_or_default();
 
         let callers = table
@@ -284,7 +283,7 @@ impl Proxy {
             None => view.certificates.for_address(local),
         };
 
-        let generate = || tls::public(&tls::generate_identity().ok()?, &self.sessions).ok();
+        let generate = || tls::public(&tls::generate_identity().ok()?, &self.tickets).ok();
         configured.or_else(|| {
             // A host without a route gets no placeholder, so its handshake fails.
             view.routes.of_host(name.unwrap_or_default()).next()?;

@@ -9,7 +9,7 @@ use rustls::crypto::{CryptoProvider, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache};
+use rustls::server::{NoServerSessionStorage, ProducesTickets};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{
@@ -22,9 +22,6 @@ use crate::body::BoxError;
 
 pub(crate) const H2: &[u8] = b"h2";
 pub(crate) const HTTP1: &[u8] = b"http/1.1";
-
-/// The size of the TLS session cache.
-const SESSIONS_MAX: usize = 1_024;
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
@@ -61,9 +58,15 @@ fn load(pem: &KeyedChain) -> Result<Arc<SingleCertAndKey>, BoxError> {
     Ok(Arc::new(certified.into()))
 }
 
-/// The session cache that all hosts share.
-pub(crate) fn sessions() -> Arc<ServerSessionMemoryCache> {
-    ServerSessionMemoryCache::new(SESSIONS_MAX)
+/// Encrypts the tickets with which visitors resume their sessions, so that the proxy stores nothing
+/// for them. All hosts share it. Its key stays in memory, and changes every six hours.
+pub(crate) struct Tickets(Option<Arc<dyn ProducesTickets>>);
+
+impl Tickets {
+    /// Generates the first key. If that fails, every visitor gets a full handshake.
+    pub(crate) fn new() -> Self {
+        Self(rustls::crypto::aws_lc_rs::Ticketer::new().ok())
+    }
 }
 
 /// The configurations that serve clients with one certificate.
@@ -91,10 +94,7 @@ impl PublicConfigs {
 }
 
 /// Builds the configurations that serve clients with one certificate.
-pub(crate) fn public(
-    pem: &KeyedChain,
-    sessions: &Arc<ServerSessionMemoryCache>,
-) -> Result<Arc<PublicConfigs>, BoxError> {
+pub(crate) fn public(pem: &KeyedChain, tickets: &Tickets) -> Result<Arc<PublicConfigs>, BoxError> {
     let certificate = load(pem)?;
     let without = |stronger: &[NamedGroup]| -> Result<_, Error> {
         let mut provider = Arc::unwrap_or_clone(provider());
@@ -105,7 +105,10 @@ pub(crate) fn public(
             .with_no_client_auth()
             .with_cert_resolver(certificate.clone());
         config.alpn_protocols = vec![H2.to_vec(), HTTP1.to_vec()];
-        config.session_storage = sessions.clone();
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        if let Some(ticketer) = &tickets.0 {
+            config.ticketer = ticketer.clone();
+        }
         Ok(Arc::new(config))
     };
 

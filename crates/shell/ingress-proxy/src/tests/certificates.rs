@@ -8,6 +8,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, HandshakeKind, NamedGroup, RootCertStore, SupportedProtocolVersion};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -96,6 +97,24 @@ async fn a_visitor_gets_its_preferred_key_exchange_without_a_second_hello() {
             let (_, session) = secured.get_ref();
             assert_eq!(session.handshake_kind(), Some(HandshakeKind::Full), "{groups:?}");
             assert_eq!(session.negotiated_key_exchange_group().unwrap().name(), groups[0]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_visitor_resumes_its_session_without_a_cache_in_the_proxy() {
+    let pair = Pair::new().await;
+
+    for version in [&TLS13, &TLS12] {
+        let visitor = visitor(&pair.certificate, version, &[X25519, secp256r1]);
+        for expected in [HandshakeKind::Full, HandshakeKind::Resumed] {
+            let stream = TcpStream::connect((pair.entry.addresses.public, HTTPS)).await.unwrap();
+            let mut secured = visitor.connect("proxy".try_into().unwrap(), stream).await.unwrap();
+
+            // TLS 1.3 sends its tickets after the handshake.
+            secured.write_all(b"GET / HTTP/1.1\r\nHost: other.test\r\n\r\n").await.unwrap();
+            secured.read_u8().await.unwrap();
+            assert_eq!(secured.get_ref().1.handshake_kind(), Some(expected), "{version:?}");
         }
     }
 }

@@ -295,7 +295,7 @@ async fn a_task_may_speak_https() {
     let mut pair = Pair::with("protocol=https").await;
     let listener = TcpListener::bind((LOCALHOST, 0)).await.unwrap();
     pair.route_to(listener.local_addr().unwrap().port());
-    let configs = tls::public(&tls::generate_identity().unwrap(), &tls::sessions());
+    let configs = tls::public(&tls::generate_identity().unwrap(), &tls::Tickets::new());
     let acceptor = TlsAcceptor::from(configs.unwrap().for_groups(&[]));
     tokio::spawn(async move {
         let (stream, _) = listener.accept().await.unwrap();
