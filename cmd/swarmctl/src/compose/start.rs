@@ -115,21 +115,28 @@ fn with_dependencies(mut services: Vec<Service>, all: &[Service]) -> Vec<Service
 }
 
 impl Start {
-    /// Starts the services that are stopped or forced, each once its dependencies run.
+    /// Starts the services that are stopped or forced, each once its dependencies run. Their monitor
+    /// periods pass beside the later starts, and are awaited together at the end.
     pub(super) async fn run(&self, client: &Client, services: &[Service]) -> Result<()> {
         let began = Instant::now();
+        let rest_of_timeout = || WaitArgs {
+            timeout: self.timeout.map(|all| all.saturating_sub(began.elapsed())),
+            ..WaitArgs::default()
+        };
+
+        let mut started = Vec::new();
+        let mut dependencies = Vec::new();
         for layer in lifecycle::layers(services).into_iter().rev() {
-            let mut targets = Vec::new();
+            wait::converge(client, std::mem::take(&mut dependencies), &rest_of_timeout()).await?;
+
             for service in layer {
-                targets.extend(self.start(client, service).await?);
+                if let Some(target) = self.start(client, service).await? {
+                    dependencies.push(Target { is_monitored_later: true, ..target.clone() });
+                    started.push(target);
+                }
             }
-            let wait = WaitArgs {
-                timeout: self.timeout.map(|all| all.saturating_sub(began.elapsed())),
-                ..WaitArgs::default()
-            };
-            wait::converge(client, targets, &wait).await?;
         }
-        Ok(())
+        wait::converge(client, started, &rest_of_timeout()).await
     }
 
     async fn start(&self, client: &Client, service: &Service) -> Result<Option<Target>> {

@@ -173,18 +173,26 @@ fn message(summary: &Summary<'_>, rows_max: usize) -> pb::ServiceProgress {
         version: Some(version(state)),
         spec_version: Some(api::Version { index: service.spec_version }),
         canary_held: service.is_canary_held(),
-        monitor_ns: monitor_period_ns(service),
+        monitor_ns: monitor_period_ns(summary, phase),
         update_origin: origin.map(wire::reason::origin).unwrap_or_default().into(),
     }
 }
 
-fn monitor_period_ns(service: &Service) -> i64 {
-    if service.spec.mode.is_job() {
+/// Returns how long a client must watch the tasks. The period belongs to a task, so it is zero if a
+/// change has left only tasks that have already passed it.
+fn monitor_period_ns(summary: &Summary<'_>, phase: pb::service_progress::Phase) -> i64 {
+    let Summary { state, service, tally, .. } = *summary;
+    let configured = service.spec.update.and_then(|update| update.monitor);
+    let period = configured.unwrap_or(defaults::UPDATE_MONITOR);
+
+    // The highest slots usually have the newest tasks.
+    let mut tasks = tally.live.iter().rev().filter_map(|live| state.tasks().get(live.id));
+    let is_stable = phase == pb::service_progress::Phase::Converged
+        && tasks.all(|task| task.status.applied_at.plus(period) <= state.time());
+    if is_stable || service.spec.mode.is_job() {
         return 0;
     }
-
-    let configured = service.spec.update.and_then(|u| u.monitor);
-    i64::try_from(configured.unwrap_or(defaults::UPDATE_MONITOR).as_nanos()).unwrap_or(i64::MAX)
+    i64::try_from(period.as_nanos()).unwrap_or(i64::MAX)
 }
 
 fn phase(service: &Service, summary: &Summary<'_>) -> pb::service_progress::Phase {
@@ -536,6 +544,25 @@ mod tests {
             edit(&mut service.spec);
             service.job_status = mode.is_job().then(JobStatus::default);
         })
+    }
+
+    #[test]
+    fn the_monitor_period_is_awaited_only_while_a_task_has_not_passed_it() {
+        let mut world = test_state::World::with_nodes(1);
+        let mut spec = test_state::specs::service("web");
+        spec.mode = ServiceMode::Replicated { replicas: 2 };
+        let id = world.deploy(spec);
+        world.start_task("web", 2, 1);
+        world.wait(defaults::UPDATE_MONITOR);
+        world.start_task("web", 1, 1);
+        let young = of(&world.state, id, 0);
+
+        world.wait(defaults::UPDATE_MONITOR);
+        world.edit_cluster(|_| {});
+        let old = of(&world.state, id, 0);
+
+        assert!(young.converged && old.converged);
+        assert_eq!([young.monitor_ns, old.monitor_ns], [5_000_000_000, 0]);
     }
 
     /// Turns the service into a job with one completion.

@@ -75,6 +75,9 @@ impl Convergence {
             }
             Phase::Failed | Phase::Paused | Phase::Removed => self.fail(),
             Phase::Updating if self.progress.canary_held => self.verdict = Some(Verdict::Converged),
+            Phase::Updating if self.target.is_monitored_later && self.runs_new_tasks() => {
+                self.verdict = Some(Verdict::Converged);
+            }
             Phase::Updating | Phase::RollingBack => {
                 self.update_seen = true;
                 self.stable_since = None;
@@ -94,13 +97,17 @@ impl Convergence {
 
     /// Returns when the monitor period ends, if it has started.
     pub(super) fn stable_at(&self) -> Option<Duration> {
-        let monitor = match u64::try_from(self.progress.monitor_ns) {
-            Ok(nanos) if !self.update_seen && !self.target.is_unchanged => {
-                Duration::from_nanos(nanos)
-            }
-            _ => Duration::ZERO,
-        };
+        let Target { is_unchanged, is_monitored_later, .. } = self.target;
+        if self.update_seen || is_unchanged || is_monitored_later {
+            return self.stable_since;
+        }
+
+        let monitor = Duration::from_nanos(self.progress.monitor_ns.try_into().unwrap_or(0));
         Some(self.stable_since? + monitor)
+    }
+
+    fn runs_new_tasks(&self) -> bool {
+        self.progress.tasks_up_to_date >= self.progress.tasks_desired
     }
 
     fn note_attempts(&mut self) {
@@ -234,6 +241,26 @@ mod tests {
         web.take(report(Phase::Updating, 6), SECOND);
         web.take(report(Phase::Converged, 7), SECOND * 2);
         assert_eq!(web.verdict, Some(Verdict::Converged));
+    }
+
+    #[test]
+    fn a_service_that_is_monitored_later_is_awaited_until_its_new_tasks_run() {
+        let updating = |tasks_up_to_date| ServiceProgress {
+            tasks_desired: 2,
+            tasks_up_to_date,
+            ..report(Phase::Updating, 6)
+        };
+
+        for running in [updating(2), report(Phase::Converged, 7)] {
+            let mut web = watched();
+            web.target.is_monitored_later = true;
+            web.take(updating(1), SECOND);
+            assert_eq!(web.verdict, None);
+
+            web.update_seen = false;
+            web.take(running, SECOND);
+            assert_eq!(web.verdict, Some(Verdict::Converged));
+        }
     }
 
     #[test]

@@ -55,6 +55,8 @@ pub struct Target {
     pub is_unchanged: bool,
     /// Whether other services depend on this service. If so, its failure ends the whole wait.
     pub is_dependency: bool,
+    /// The wait ends once the new tasks run. The caller watches their monitor period later.
+    pub is_monitored_later: bool,
 }
 
 impl Target {
@@ -68,6 +70,7 @@ impl Target {
             restarts_forever: restart.is_none_or(|policy| policy.max_attempts == 0),
             is_unchanged: false,
             is_dependency: false,
+            is_monitored_later: false,
             id: service.id.clone(),
             name: service.name().to_owned(),
             version: version.map_or(0, |v| v.index),

@@ -39,6 +39,9 @@ pub(super) fn summary(watched: &Convergence, now: Option<Duration>) -> String {
         {
             format!("converged, {counts}; it runs when its schedule is due")
         }
+        (Some(Verdict::Converged), _) if watched.target.is_monitored_later => {
+            format!("started, {counts}")
+        }
         (Some(Verdict::Converged), _) => format!("converged, {counts}"),
         // The command's error gives the cause and the next steps.
         (Some(Verdict::Failed(_)), _) if progress.phase() == Phase::Paused => {
