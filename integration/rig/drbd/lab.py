@@ -50,7 +50,7 @@ services:
     command: [/start]
     stop_signal: SIGINT
     stop_grace_period: 1m
-    ports: [{{target: 5432, published: 5432, mode: host}}]
+    ports: [{{target: 5432, published: 5432, host_ip: 0.0.0.0, mode: host}}]
     volumes: [{mounts}]
 volumes: {volumes}
 """
@@ -65,8 +65,8 @@ services:
     stop_signal: SIGINT
     stop_grace_period: 1m
     ports:
-      - {{target: 5432, published: 5432, mode: host}}
-      - {{target: 8000, published: 8000, mode: host}}
+      - {{target: 5432, published: 5432, host_ip: 0.0.0.0, mode: host}}
+      - {{target: 8000, published: 8000, host_ip: 0.0.0.0, mode: host}}
     volumes:
       - db:/data
       - {{type: bind, source: ./uploads, target: /uploads, {key}}}
@@ -151,7 +151,7 @@ class Lab:
         self.prepare_disks()
         machines("up", str(len(self.workers)), limit=3600)
         first, *others = self.managers
-        first.start("init", "--no-systemd")
+        first.start("init", "--no-systemd", "--encrypt-traffic=false")
         wait("the first manager", lambda: self.rows("node", "ls"))
         self.swarmctl("cluster", "update", "--dispatcher-heartbeat", HEARTBEAT)
         for manager in others:

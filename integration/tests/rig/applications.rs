@@ -16,9 +16,11 @@ enum Step {
     Compose(&'static str),
     /// Requests a path, and expects this body.
     Get(&'static str, &'static str),
+    /// The same for a service with data, whose port is open only on its node.
+    GetAtData(&'static str, &'static str),
 }
 
-use Step::{Compose, Get};
+use Step::{Compose, Get, GetAtData};
 
 const UP: Step = Compose("up --wait --wait-timeout 300");
 
@@ -56,12 +58,12 @@ fn a_wiki_with_a_queue_and_a_writable_directory() -> Result<()> {
         "wiki",
         &[
             UP,
-            Get("/pages/home", "welcome\n"),
-            Get("/cgi-bin/edit?edited", "saved"),
-            Get("/pages/home", "welcome\nedited\n"),
+            GetAtData("/pages/home", "welcome\n"),
+            GetAtData("/cgi-bin/edit?edited", "saved"),
+            GetAtData("/pages/home", "welcome\nedited\n"),
             Compose("down -v"),
             UP,
-            Get("/pages/home", "welcome\nedited\n"),
+            GetAtData("/pages/home", "welcome\nedited\n"),
         ],
     )
 }
@@ -104,20 +106,29 @@ fn run(
         command.envs([("DOCKER_HOST", engine.as_str()), ("DOCKER_BUILDKIT", "0")]);
         succeed(&mut command).with_context(|| line.to_owned())
     };
+    let is_open = |host: &usize| {
+        let connect = format!(": < /dev/tcp/{}/{PORT}", rig.address(*host));
+        rig.client(&["timeout", "2", "bash", "-c", &connect]).is_ok()
+    };
+    let get = |candidates: &[usize], path: &str, expected: &str| {
+        // Other nodes open the port shortly after the task becomes healthy.
+        let host = wait_for("the port on one host", Duration::from_secs(60), || {
+            let open: Vec<_> = candidates.iter().copied().filter(is_open).collect();
+            ensure!(open.len() == 1, "it is open on {open:?}");
+            Ok(Some(open[0]))
+        })?;
+
+        let url = format!("http://{}:{PORT}{path}", rig.address(host));
+        let body = rig.client(&["curl", "-sS", "-m", "90", &url])?;
+        ensure!(body == expected, "{url}: {body:?}, not {expected:?}");
+        Ok(())
+    };
+
     for (step, host) in steps.iter().zip((1..=hosts).cycle()) {
-        let address = rig.address(host);
         match step {
             Compose(line) => compose(line)?,
-            Get(path, expected) => {
-                // Other nodes open the port shortly after the task becomes healthy.
-                wait_for("the port", Duration::from_secs(60), || {
-                    let connect = format!(": < /dev/tcp/{address}/{PORT}");
-                    rig.client(&["timeout", "2", "bash", "-c", &connect]).map(Some)
-                })?;
-                let url = format!("http://{address}:{PORT}{path}");
-                let body = rig.client(&["curl", "-sS", "-m", "90", &url])?;
-                ensure!(body == *expected, "{url}: {body:?}, not {expected:?}");
-            }
+            Get(path, expected) => get(&[host], path, expected)?,
+            GetAtData(path, expected) => get(&Vec::from_iter(1..=hosts), path, expected)?,
         }
     }
     compose("down -v")

@@ -101,7 +101,9 @@ fn a_writable_directory_is_seeded_once_and_outlives_the_volumes_of_its_project()
     assert_eq!(inside(first)?, "6291456\n0\n");
     assert_eq!(up()?, "unchanged service wiki_wiki\n");
     std::fs::write(dir.join("pages/-a page"), "second\n")?;
-    up()?;
+    let refusal = up().expect_err("the edit is left out").to_string();
+    assert!(refusal.contains("your edits of ./pages are left out"), "{refusal}");
+    compose("up -d --pull never --accept")?;
     assert_eq!(inside("cat '/pages/-a page'")?, "first\nedited\n");
 
     assert_eq!(volumes()?.lines().count(), 3);

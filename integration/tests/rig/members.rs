@@ -111,20 +111,21 @@ fn a_move_separates_a_member_that_returned_to_the_node_of_its_successor() -> Res
 
 /// Leaves both members of `db` pinned to one copy on `n1`, which has a row. Returns the advice.
 fn pin_members_to_one_copy(cluster: &Cluster) -> Result<String> {
-    let create_db = |flag: &str| {
+    let create_db = |flag: &str, mount_options: &str| {
         let line = format!(
             "service create -d --name db --replicas 2 {flag} --stop-signal SIGKILL \
-             --mount src=data,dst=/data --no-resolve-image busybox:latest sleep 3600"
+             --mount src=data,dst=/data{mount_options} --no-resolve-image busybox:latest sleep 3600"
         );
         ctl(cluster, 0, &line)?.ok()
     };
 
-    create_db("--constraint node.hostname==n1")?;
+    // The label gives each replica a claim of its own.
+    create_db("--constraint node.hostname==n1", ",volume-label=swarm.volume.pin=true")?;
     cluster.wait_running(0, "db", 2, PATIENCE)?;
     exec(cluster, 1, "db", &["touch", "/data/row"])?;
     ctl(cluster, 0, "service rm db")?.ok()?;
 
-    create_db("--label swarm.update.members=true")?;
+    create_db("--label swarm.update.members=true", "")?;
     cluster.wait("the advice for the second member", PATIENCE, |cluster| {
         let listed = ctl(cluster, 0, "volume ls")?;
         let text = listed.out + &listed.err;

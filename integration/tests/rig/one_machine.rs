@@ -75,8 +75,13 @@ fn names_work_before_health_checks_pass_and_across_bridges() -> Result<()> {
 
 fn wait_page(cluster: &Cluster, expected: &str) -> Result<()> {
     cluster.wait("the port to answer", 2 * SOON, |cluster| {
-        let get = ["timeout", "3", "busybox", "wget", "-qO-", "http://198.18.0.1:8090/"];
-        let page = cluster.rig()?.client(&get)?;
+        // The port of a service with a volume is open only on that volume's node.
+        let rig = cluster.rig()?;
+        let get = |host| {
+            let url = format!("http://{}:8090/", rig.address(host));
+            rig.client(&["timeout", "3", "busybox", "wget", "-qO-", &url])
+        };
+        let page = get(1).or_else(|_| get(2))?;
         ensure!(page == expected, "{page}");
         Ok(Some(()))
     })
