@@ -115,8 +115,8 @@ fn with_dependencies(mut services: Vec<Service>, all: &[Service]) -> Vec<Service
 }
 
 impl Start {
-    /// Starts the services that are stopped or forced, each once its dependencies run. Their monitor
-    /// periods pass beside the later starts, and are awaited together at the end.
+    /// Starts the services that are stopped or forced, each once its dependencies run. Their
+    /// monitor periods pass beside the later starts, and are awaited together at the end.
     pub(super) async fn run(&self, client: &Client, services: &[Service]) -> Result<()> {
         let began = Instant::now();
         let rest_of_timeout = || WaitArgs {

@@ -25,7 +25,7 @@ pub fn pinned_volume(view: &State, task: &Task) -> Option<String> {
         .map(|used| used.volume)
 }
 
-/// Whether a task's data keeps it on its current node, because no replacement could start elsewhere.
+/// Whether a task's data keeps it on its node, because no replacement could start elsewhere.
 pub fn is_bound_by_data(view: &State, task: &Task) -> bool {
     pinned_volume(view, task).is_some() || stock_engines::awaited_data(view, task).is_some()
 }
