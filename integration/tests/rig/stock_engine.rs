@@ -366,6 +366,7 @@ fn data_that_an_engine_cannot_keep_is_reported_and_not_replaced_unasked() -> any
     ensure!(cluster.ctl(0, &["alert", "ls"])?.out.contains("volume-not-kept"));
     cluster.ctl(0, &["service", "update", "--force", "db"])?.refused(1)?;
     cluster.ctl(0, &["service", "scale", "db=0"])?.refused(1)?;
+    cluster.ctl(0, &["service", "scale", "db=2"])?.refused(1)?;
     let archive = rig.docker(engine.host, &["cp", &format!("{container}:/rows/1"), "-"])?.ok()?;
     ensure!(archive.contains("order"), "{archive}");
 

@@ -31,13 +31,22 @@ pub(super) fn left(before: &State, after: &State, change: &ServiceChange<'_>) ->
 /// Returns the data that is lost because the change replaces or removes a task on a stock engine.
 pub(super) fn dropped(before: &State, change: &ServiceChange<'_>) -> Option<Effect> {
     let (old, new) = change.old.zip(change.new)?;
-    let is_stopped = new.mode == ServiceMode::Replicated { replicas: 0 };
-    if !(is_stopped || stock_engines::replaces_tasks(old, new)) || !image_volume::are_kept(new) {
+    if !image_volume::are_kept(new) {
         return None;
     }
 
     let service = before.services().by_name(change.name).next()?;
     let data = stock_engines::data_of(before, service.id)?;
+
+    let is_stopped = |spec: &ServiceSpec| {
+        spec.options.stopped.is_some() || spec.mode == ServiceMode::Replicated { replicas: 0 }
+    };
+    // Only a single replica waits for the container of an ended task.
+    let ends_wait = !data.task.is_runnable() && old.mode != new.mode;
+    if !(stock_engines::replaces_tasks(old, new) || is_stopped(new) || ends_wait) {
+        return None;
+    }
+
     Some(Effect::DataDropped { what: data.what, node: before.node_name(data.node) })
 }
 

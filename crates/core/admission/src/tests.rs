@@ -159,9 +159,20 @@ fn replacing_a_task_with_an_anonymous_volume_on_a_stock_engine_is_a_harm() {
     let labels = &mut declined.task.container_mut().unwrap().labels;
     labels.insert(image_volume::LABEL.to_owned(), false.to_string());
 
-    for (node, new, is_harm) in
-        [(1, &forced, true), (2, &forced, false), (1, &old, false), (1, &declined, false)]
-    {
+    let scaled =
+        |replicas| ServiceSpec { mode: types::ServiceMode::Replicated { replicas }, ..old.clone() };
+    let mut stopped = old.clone();
+    stopped.options.stopped = Some(types::options::Stopped::default());
+
+    for (node, new, is_harm) in [
+        (1, &forced, true),
+        (1, &scaled(0), true),
+        (1, &stopped, true),
+        (1, &scaled(2), false),
+        (2, &forced, false),
+        (1, &old, false),
+        (1, &declined, false),
+    ] {
         let mut world = test_state::World::with_nodes(2);
         world.edit_node(1, |node| {
             let description = std::sync::Arc::make_mut(node.description.get_or_insert_default());

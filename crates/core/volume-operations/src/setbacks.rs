@@ -198,7 +198,7 @@ pub fn describe(view: &State, claim: &Claim) -> Option<Refusal> {
     let finding = match cause {
         Cause::OlderDisk => format!("has gone backwards, because node {node} has an older disk"),
         Cause::Emptied => {
-            format!("has gone backwards, because it was empty when a task started on node {node}")
+            format!("has gone backwards, because a task has found it empty on node {node}")
         }
         Cause::NoRecord => format!(
             "may have gone backwards, because its record on node {node} is missing or damaged"

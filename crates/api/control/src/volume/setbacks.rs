@@ -110,15 +110,20 @@ pub fn before_start(state: &State, node: NodeId, request: &pb::CheckStartRequest
 /// Returns why a database must not start: it would create a new one in place of the one that was
 /// deleted. Other programs start, because their volumes may be empty by design, as a queue's is.
 pub(super) fn wait_reason(state: &State, task: &Task, empty_volumes: &[String]) -> Option<String> {
+    // The size of a dump does not tell whether the volume had files, but the cause does.
+    let had_files = |claim: &Claim| {
+        claim.history.setback.as_ref().is_some_and(|setback| {
+            setback.cause == Cause::Emptied || setback.last_good.snapshot.bytes > 0
+        })
+    };
+
     let uses = volume_claims::uses(state, task);
     let Refusal { cause, hint } = uses
         .iter()
         .filter(|used| empty_volumes.contains(&used.volume))
         .filter(|used| volume_claims::databases::initializes(&task.service_spec, used))
         .filter_map(|used| used.claim(state))
-        .filter(|claim| {
-            claim.history.setback.as_ref().is_some_and(|found| found.cause != Cause::NoRecord)
-        })
+        .filter(|claim| had_files(claim))
         .find_map(|claim| setbacks::describe(state, claim))?;
     Some(format!("{cause}; hint: {hint}"))
 }

@@ -177,7 +177,7 @@ const KEYS: &[Key] = &[
     added("userns_mode", run::setting, "`host` needs `--allow host-namespaces`"),
     added("uts", run::setting, "`host` needs `--allow host-namespaces`"),
     both("volumes", mounts::volumes, ""),
-    loaded("volumes_from", "the volumes that the other service has in the file"),
+    loaded("volumes_from", "only the volumes that the other service has in the file, which must have one"),
     both("working_dir", container::setting, ""),
 ];
 

@@ -121,8 +121,10 @@ impl Scheduler {
                 let holders =
                     review.volumes.iter().map(|volume| volume_claims::holders(cycle.view, volume));
                 review.nodes.extend(holders.flatten());
-                if let VolumeConflict::UnknownPath { node, .. } = conflict {
-                    review.nodes.extend(node);
+                if let VolumeConflict::UnknownPath { node: Some(node), .. }
+                | VolumeConflict::LeftInContainer { node, .. } = conflict
+                {
+                    review.nodes.insert(node);
                 }
                 (Some(VolumePin::Blocked), review)
             }
