@@ -33,7 +33,7 @@ pub use load::{Dialect, Options, Overrides, Project};
 pub use repository::decrypted_in_checkout;
 pub use source_build::SourceBuild;
 pub use spec::{
-    BoundFile, Build, DIRECTORY_LABEL, EXTERNAL_LABEL, FILES_BYTES_MAX, File, FileKind,
+    AddedKey, BoundFile, Build, DIRECTORY_LABEL, EXTERNAL_LABEL, FILES_BYTES_MAX, File, FileKind,
     IMAGE_LABEL, Network, Obstacle, Owners, PLATFORM_LABEL, Preview, Pull, SOURCES_LABEL,
     STACK_LABEL, Seed, SeedFile, SeedSize, Service, Stack, VolumeName, extension_of_label,
     key_table,

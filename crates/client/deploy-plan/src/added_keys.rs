@@ -3,10 +3,13 @@
 //! A file may have had such a key for years without its effect. Applying it can cut a service off
 //! from its network, or give it privileges, so that is a harm.
 
+use compose::AddedKey;
 use types::network::NODE_NETWORKS;
+use wire::api::ServiceSpec;
 
 use crate::diff::{Keys, keys_of};
 use crate::planner::Draft;
+use crate::spec::container;
 use crate::{Action, Step};
 
 /// The keys whose effect a dry run shows under another name.
@@ -29,10 +32,11 @@ pub(crate) fn harms(draft: &Draft<'_>, steps: &[Step]) -> Vec<String> {
             continue;
         }
 
-        let old = keys_of(deployed);
-        let new = keys_of(&step.spec);
-        let mut keys = service.added_keys.clone();
-        keys.retain(|key| takes_effect(key, &old, &new));
+        let keys: Vec<_> = service
+            .added_keys
+            .iter()
+            .filter_map(|key| describe_if_missing(key, deployed, &step.spec))
+            .collect();
         if !keys.is_empty() {
             harms.push(format!(
                 "service {} runs without {}, which docker stack deploy leaves out, and would now \
@@ -43,6 +47,26 @@ pub(crate) fn harms(draft: &Draft<'_>, steps: &[Step]) -> Vec<String> {
         }
     }
     harms
+}
+
+/// Names what a key adds, unless the deployed service has that.
+fn describe_if_missing(key: &AddedKey, old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+    match key {
+        AddedKey::Setting(name) => {
+            takes_effect(name, &keys_of(old), &keys_of(new)).then(|| (*name).to_owned())
+        }
+        AddedKey::Alias(alias) => {
+            let mut networks = old.task.iter().flat_map(|task| &task.networks);
+            let has_alias = networks.any(|network| network.aliases.contains(alias));
+            (!has_alias).then(|| format!("the name {alias} from container_name or links"))
+        }
+        // Once the file has taken effect, another label in it is an ordinary change.
+        AddedKey::Labels(names) => {
+            let labels = &container(old)?.labels;
+            let has_none = names.iter().all(|name| !labels.contains_key(name));
+            (has_none && !names.is_empty()).then(|| "label_file".to_owned())
+        }
+    }
 }
 
 /// Returns whether only `new` has the effect of a key. Another value of it is an ordinary change.

@@ -20,7 +20,7 @@ const PAIRS: [&str; 8] = [
 ];
 
 /// Lists that may also be written as a single item.
-const LISTS: [&str; 4] = ["dns", "dns_search", "env_file", "tmpfs"];
+const LISTS: [&str; 5] = ["dns", "dns_search", "env_file", "label_file", "tmpfs"];
 
 /// Lists whose items are unique by target, port or name.
 const KEYED_LISTS: [&str; 4] = ["configs", "ports", "secrets", "volumes"];

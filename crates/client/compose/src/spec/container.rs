@@ -1,10 +1,12 @@
 //! The container-level keys of a service.
 
+use std::collections::BTreeMap;
+
 use docker_cli::flags::lists::List;
 use docker_cli::parse::{env, resource, scalar};
 
-use super::Pull;
 use super::service::Builder;
+use super::{AddedKey, Pull};
 use crate::error::Result;
 use crate::field::{Field, quoted};
 use crate::load::environment::EnvFile;
@@ -117,6 +119,27 @@ pub(super) fn env_files(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<
     }
     // Prepend the variables, so that those of `environment` override them.
     builder.container.env.splice(0..0, variables);
+    Ok(())
+}
+
+/// Reads `label_file` in the stack dialect, like [`env_files`]. `labels` takes precedence.
+pub(super) fn label_files(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let context = builder.context;
+    let mut labels = BTreeMap::new();
+    for file in EnvFile::list(context.host, context.project, value.items())? {
+        let lines = file.raw(context.host, context.project.variables_at(&value.path))?;
+        let pairs = lines.iter().filter_map(|line| line.split_once('='));
+        labels.extend(pairs.map(|(name, text)| (name.to_owned(), text.to_owned())));
+    }
+
+    if let Some(inline) = builder.field.get("labels")? {
+        for pair in inline.pairs()? {
+            labels.remove(pair.split_once('=').map_or(pair.as_str(), |(name, _)| name));
+        }
+    }
+
+    builder.add(List::ContainerLabel, labels.iter().map(|(name, text)| format!("{name}={text}")));
+    builder.added_keys.push(AddedKey::Labels(labels.into_keys().collect()));
     Ok(())
 }
 

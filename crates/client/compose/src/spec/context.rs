@@ -80,9 +80,9 @@ impl<'a> Context<'a> {
             context.jobs.extend(health::awaited_jobs(&service)?);
             if context.is_compose() {
                 context.sources.add(project, &service)?;
-                for (other, alias) in networks::links(&service)? {
-                    context.link_aliases.entry(other).or_default().insert(alias);
-                }
+            }
+            for (other, alias) in networks::links(&service)? {
+                context.link_aliases.entry(other).or_default().insert(alias);
             }
         }
 

@@ -7,9 +7,9 @@ use docker_cli::spec::mode;
 use docker_cli::spec::options::NO_SCHEDULE;
 use wire::api::Platform;
 
-use super::PLATFORM_LABEL;
 use super::keys::REMOVE_HINT;
 use super::service::Builder;
+use super::{AddedKey, PLATFORM_LABEL};
 use crate::error::Result;
 use crate::field::Field;
 
@@ -187,7 +187,7 @@ pub(super) fn restart(b: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
             }
         }
         (("no" | "false", _), is_compose) => {
-            b.added_keys.extend((!is_compose).then_some("restart"));
+            b.added_keys.extend((!is_compose).then_some(AddedKey::Setting("restart")));
             condition(b, "none");
         }
         (_, true) => return value.fail("expected no, always, on-failure or unless-stopped"),
@@ -264,7 +264,7 @@ pub(super) fn short_amount(
     let section = if which.0 == "limit" { "limits" } else { "reservations" };
     let has_counterpart = !b.field.value["deploy"]["resources"][section][which.1].is_null();
     if has_counterpart && !b.context.is_compose() {
-        b.added_keys.retain(|key| *key != value.key());
+        b.added_keys.retain(|key| !matches!(key, AddedKey::Setting(name) if *name == value.key()));
         b.context.warn(value, format!("deploy.resources.{section}.{} takes precedence", which.1));
         return Ok(());
     }

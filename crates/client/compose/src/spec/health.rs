@@ -111,10 +111,16 @@ pub(super) fn depends_on(builder: &mut Builder<'_>, value: &Field<'_>) -> Result
 }
 
 /// Adds a dependency on each linked service that `depends_on` does not already list.
-pub(super) fn links(builder: &mut Builder<'_>, _: &Field<'_>) -> Result<()> {
+pub(super) fn links(builder: &mut Builder<'_>, value: &Field<'_>) -> Result<()> {
+    let context = builder.context;
+    let listed = builder.field.get("depends_on")?.map_or(Ok(Vec::new()), |list| list.named())?;
+
     for (name, _) in networks::links(&builder.field)? {
-        if builder.field.value["depends_on"].get(&name).is_none() {
-            let name = builder.context.project.service_name(&name);
+        // Only the Compose dialect refuses a link to a service that it does not deploy.
+        if !context.is_compose() && !context.project.selection.enabled.contains(&name) {
+            context.ignore(format!("{} (this stack has no {name})", value.path));
+        } else if name != builder.name && listed.iter().all(|(other, _)| *other != name) {
+            let name = context.project.service_name(&name);
             builder.add(List::DependsOn, [format!("{name}:started")]);
         }
     }

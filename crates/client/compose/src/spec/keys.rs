@@ -5,7 +5,9 @@ use docker_cli::flags::lists::List;
 use docker_cli::parse::scalar;
 
 use super::service::Builder;
-use super::{container, credential_spec, deploy, files, health, mounts, networks, ports, run};
+use super::{
+    AddedKey, container, credential_spec, deploy, files, health, mounts, networks, ports, run,
+};
 use crate::error::Result;
 use crate::field::Field;
 
@@ -87,7 +89,7 @@ const KEYS: &[Key] = &[
     added("cgroupns_mode", run::setting, "`host` needs `--allow host-namespaces`"),
     both("command", |b, v| v.words().map(|words| b.container.args = words), ""),
     both("configs", files::references, ""),
-    key("container_name", Rule::Elsewhere, Rule::LeftOut, "becomes a network alias"),
+    loaded("container_name", "becomes a network alias"),
     missing("cpu_count", CPU_HINT),
     missing("cpu_percent", CPU_HINT),
     missing("cpu_period", CPU_HINT),
@@ -123,9 +125,9 @@ const KEYS: &[Key] = &[
     both("init", container::setting, ""),
     added("ipc", run::setting, "`host` needs `--allow host-namespaces`; not `service:`"),
     both("isolation", container::setting, ""),
-    key("label_file", Rule::Elsewhere, Rule::LeftOut, ""),
+    both("label_file", container::label_files, ""),
     both("labels", |b, v| b.pairs(List::ContainerLabel, v), "labels of the containers"),
-    compose("links", health::links, "becomes a dependency and a network alias"),
+    both("links", health::links, "becomes a dependency and a network alias"),
     both("logging", container::logging, ""),
     missing("mac_address", REMOVE_HINT),
     added("mem_limit", |b, v| deploy::short_amount(b, ("limit", "memory"), v), ""),
@@ -214,7 +216,7 @@ pub(super) fn apply(builder: &mut Builder<'_>, name: &str, value: &Field<'_>) ->
         Rule::Convert(convert) => convert(builder, value)?,
         Rule::Elsewhere | Rule::NoEffect => {}
         Rule::Added(convert) => {
-            builder.added_keys.push(key.name);
+            builder.added_keys.push(AddedKey::Setting(key.name));
             convert(builder, value)?;
         }
         Rule::LeftOut => context.ignore(value.path.clone()),

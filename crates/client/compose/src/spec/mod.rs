@@ -135,14 +135,25 @@ pub struct Service {
     pub keeps_failure: bool,
     /// Whether the file has an `update_config` or a `rollback_config`.
     pub has_update_policy: bool,
-    /// In the stack dialect, the keys of the service that `docker stack` would leave out.
-    pub added_keys: Vec<&'static str>,
+    /// In the stack dialect, what the service gets from keys that `docker stack` would leave out.
+    pub added_keys: Vec<AddedKey>,
     /// The flags of `service create` that give the same spec, for display.
     pub(crate) flags: Vec<String>,
     pub(crate) command: Vec<String>,
     pub(crate) places: Vec<Placed>,
     /// The policies as the file gives them, without the default order.
     pub(crate) policies: docker_cli::flags::policy::Policies,
+}
+
+/// What a service gets from a key that `docker stack` leaves out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AddedKey {
+    /// The setting of its key with this name.
+    Setting(&'static str),
+    /// A network alias from its `container_name`, or from the `links` of another service.
+    Alias(String),
+    /// The labels with these names from its `label_file`.
+    Labels(Vec<String>),
 }
 
 impl Service {

@@ -160,12 +160,12 @@ fn join(builder: &mut Builder<'_>, value: &Field<'_>, owner: &str) -> Result<()>
     set_network_mode(builder, format!("{SERVICE_PREFIX}{full_name}"));
 
     let dependency = &builder.field.value["depends_on"][owner];
-    // The stack dialect keeps a list of dependencies as it is, and leaves links out.
+    // The stack dialect keeps a list of dependencies as it is.
     let listed = builder.field.get("depends_on")?.map_or(Ok(Vec::new()), |list| list.named())?;
     let is_listed = listed.iter().any(|(name, _)| name == owner);
     let is_linked = networks::links(&builder.field)?.iter().any(|l| l.0 == owner);
     let is_tunnel = is_tunnel_with_check(&declared);
-    if !is_listed && !(is_linked && context.is_compose()) {
+    if !is_listed && !is_linked {
         let until = if is_tunnel { "healthy" } else { "started" };
         builder.add(List::DependsOn, [format!("{full_name}:{until}")]);
     } else if is_tunnel && dependency["condition"] != "service_healthy" {

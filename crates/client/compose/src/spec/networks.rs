@@ -16,7 +16,7 @@ use wire::api::{
 use super::context::{Context, is_external};
 use super::keys::REMOVE_HINT;
 use super::service::Builder;
-use super::{Network, STACK_LABEL, Service, names, network_options};
+use super::{AddedKey, Network, STACK_LABEL, Service, names, network_options};
 use crate::error::Result;
 use crate::field::{Field, keyed};
 
@@ -156,7 +156,7 @@ fn drop_unrelated_ipv6(
     Ok(())
 }
 
-fn aliases(builder: &Builder<'_>, options: &Field<'_>) -> Result<Vec<String>> {
+fn aliases(builder: &mut Builder<'_>, options: &Field<'_>) -> Result<Vec<String>> {
     let mut aliases = vec![builder.name.to_owned()];
     for (key, value) in options.map().unwrap_or_default() {
         match key {
@@ -173,13 +173,26 @@ fn aliases(builder: &Builder<'_>, options: &Field<'_>) -> Result<Vec<String>> {
         }
     }
 
+    let container_name = builder.field.text_of("container_name")?;
+    let of_links = builder.context.link_aliases.get(builder.name).into_iter().flatten().cloned();
     if builder.context.is_compose() {
-        aliases
-            .extend([builder.field.text_of("container_name")?, builder.field.text_of("hostname")?]);
-        aliases
-            .extend(builder.context.link_aliases.get(builder.name).into_iter().flatten().cloned());
+        aliases.extend([container_name, builder.field.text_of("hostname")?]);
+        aliases.extend(of_links);
         let mut known = BTreeSet::new();
         aliases.retain(|alias| !alias.is_empty() && known.insert(alias.clone()));
+        return Ok(aliases);
+    }
+
+    for alias in std::iter::once(container_name).chain(of_links) {
+        if alias.is_empty() || aliases.contains(&alias) {
+            continue;
+        }
+
+        let added = AddedKey::Alias(alias.clone());
+        if !builder.added_keys.contains(&added) {
+            builder.added_keys.push(added);
+        }
+        aliases.push(alias);
     }
     Ok(aliases)
 }

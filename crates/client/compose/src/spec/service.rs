@@ -17,7 +17,9 @@ use wire::api::{ContainerSpec, NetworkAttachmentConfig, Platform, ServiceSpec};
 
 use super::context::Context;
 use super::volumes::placement::{self, Placed};
-use super::{IMAGE_LABEL, Pull, STACK_LABEL, Service, container, deploy, keys, mounts, networks};
+use super::{
+    AddedKey, IMAGE_LABEL, Pull, STACK_LABEL, Service, container, deploy, keys, mounts, networks,
+};
 use crate::error::Result;
 use crate::field::Field;
 
@@ -43,7 +45,7 @@ pub(super) struct Builder<'a> {
     pub pull: Option<Pull>,
     pub flags: Vec<String>,
     /// See [`Service::added_keys`].
-    pub added_keys: Vec<&'static str>,
+    pub added_keys: Vec<AddedKey>,
 }
 
 /// Converts a service of the model.

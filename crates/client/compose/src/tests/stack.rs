@@ -402,10 +402,10 @@ fn errors_have_a_path_and_ignored_keys_are_listed() {
     });
     assert!(refused(&nested).contains("too much is repeated"));
     assert!(refused("a: !other null").contains("!other is not supported"));
-    let file = "services: {web: {image: a, build: ., links: [web], depends_on: [broker]}}";
+    let file = "services: {web: {image: a, build: ., links: [web, cache], depends_on: [broker]}}";
     let expected = [
         "services.web.build",
-        "services.web.links",
+        "services.web.links (this stack has no cache)",
         "services.web.depends_on[0] (this stack has no broker)",
     ];
     assert_eq!(stack(&[file]).unwrap().ignored, expected);
