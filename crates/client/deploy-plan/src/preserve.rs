@@ -9,12 +9,13 @@ use compose::{IMAGE_LABEL, PLATFORM_LABEL};
 use control_base::registry_login;
 use control_base::stacks::UNAPPROVED_LABEL;
 use docker_cli::spec::build::container_mut;
+use types::image::qualified;
 use types::route::{LABEL_PREFIX, Route};
 use wire::api::update_status::UpdateState;
 use wire::api::{ContainerSpec, Service, ServiceSpec};
 
 use crate::Result;
-use crate::spec::normalized;
+use crate::spec::{container, label, normalized};
 
 /// The values to preserve from the deployed service.
 #[derive(Clone, Copy)]
@@ -139,14 +140,28 @@ fn set_approval(spec: &mut ServiceSpec, is_approved: bool) {
     }
 }
 
-/// Whether the files of two deploys name the same image for the same platform.
+/// Whether the files of two deploys name the same image for the same platform, and the deployed
+/// service still has it.
 pub fn names_same_image(before: &ServiceSpec, spec: &ServiceSpec) -> bool {
     let named = |spec: &ServiceSpec| {
         let labels = &spec.annotations.as_ref()?.labels;
         let image = labels.get(IMAGE_LABEL)?.trim_end_matches(":latest");
         Some((image.to_owned(), labels.get(PLATFORM_LABEL).cloned()))
     };
-    named(before) == named(spec)
+    named(before) == named(spec) && has_named_image(before)
+}
+
+/// Whether a service has a version of the image in its label. `service update --image` leaves that
+/// label as it is.
+fn has_named_image(spec: &ServiceSpec) -> bool {
+    let (Some(named), Some(container)) = (label(spec, IMAGE_LABEL), container(spec)) else {
+        return false;
+    };
+
+    match named.split_once('@') {
+        Some((_, digest)) => container.image.ends_with(digest),
+        None => qualified(named) == qualified(&container.image),
+    }
 }
 
 /// Returns whether a service is up to date. An unsuccessful update does not count, so it is
