@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use clap::Args;
 use compose::{Dialect, Host, Overrides, Project};
 use deploy::Planner;
-use deploy_plan::{OneOffOptions, Options, Request};
+use deploy_plan::{OnHarm, OneOffOptions, Options, Request};
 use nix::unistd::{dup, dup2_stdout};
 use types::one_off::OneOff;
 use wire::api::Service;
@@ -61,7 +61,7 @@ pub(super) struct RunArgs {
     /// Give the task the network aliases of the service
     #[arg(long)]
     use_aliases: bool,
-    /// Deploy the dependencies even if that leaves data behind, or removes a value or a login
+    /// Continue even if that leaves data behind, or removes a value or a login
     #[arg(long)]
     accept: bool,
     /// Send the registry credentials of this user to the nodes
@@ -168,7 +168,8 @@ impl RunArgs {
             prune: self.remove_orphans,
             pull: up::pull_policy(self.pull.as_deref()),
             with_registry_auth: self.with_registry_auth,
-            ..<_>::default()
+            on_harm: OnHarm::from_flag(self.accept),
+            ..Options::default()
         }
     }
 

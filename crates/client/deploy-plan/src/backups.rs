@@ -11,10 +11,12 @@ use types::backup::label::TARGET;
 use types::claim::is_volume_name;
 use types::generation::is_same_claim;
 use types::{Timestamp, image_volume};
+use volume_claims::continuity::written_mounts;
+use volume_claims::databases::is_database;
 use wire::swarm::v1::{BackupSnapshot, OperationStatus};
 
 use crate::planner::Draft;
-use crate::spec::container;
+use crate::spec::{container, decode_declared};
 use crate::{Cluster, HostPathCopy, Notes, Search, TargetVolumes};
 
 /// A volume that no node has yet, and the target of its backups.
@@ -36,7 +38,10 @@ pub(crate) fn new_volumes(
 ) -> Vec<NewVolume> {
     let default_target = if draft.stack.has_places() { cluster.default_target() } else { None };
     let mut volumes = mounts_with_backups(&draft.stack, default_target.as_deref());
-    volumes.extend(image_volumes_on_target(draft, cluster, harms, notes));
+    // The job of a one-off command does not use the image volumes of its service.
+    if draft.request.one_off.is_none() {
+        volumes.extend(image_volumes_on_target(draft, cluster, harms, notes));
+    }
 
     let is_new = |volume: &NewVolume| {
         draft.existing.volumes.copies(&volume.name).is_empty()
@@ -70,18 +75,13 @@ fn image_volumes_on_target(
     harms: &mut Vec<String>,
     notes: &mut Notes,
 ) -> Vec<NewVolume> {
-    let names = draft.stack.services.iter().map(|service| service.name.as_str());
-    let new_services: Vec<_> =
-        names.filter(|name| !draft.existing.services.contains_key(*name)).collect();
-
-    let label = draft.stack.backup_label().unwrap_or_default();
-    let target = label.lines().find_map(|line| line.strip_prefix(TARGET)?.strip_prefix('='));
-    let target = target.unwrap_or_default();
-    if target.is_empty() || new_services.is_empty() {
+    let is_new = |service: &&compose::Service| !draft.existing.services.contains_key(&service.name);
+    let new_services: Vec<_> = draft.stack.services.iter().filter(is_new).collect();
+    let Some(target) = target_of_image_volumes(&draft.stack, &new_services, cluster) else {
         return Vec::new();
-    }
+    };
 
-    let listed = match cluster.target_volumes(target) {
+    let listed = match cluster.target_volumes(&target) {
         Search::Found(listed) => listed,
         Search::Denied => return Vec::new(),
         Search::Failed(why) => TargetVolumes { names: Vec::new(), gap: Some(why) },
@@ -98,10 +98,30 @@ fn image_volumes_on_target(
     }
 
     let is_of_new_service = |name: &String| {
-        image_volume::parse(name).is_some_and(|name| new_services.contains(&name.service))
+        image_volume::parse(name)
+            .is_some_and(|name| new_services.iter().any(|service| service.name == name.service))
     };
     let new = listed.names.into_iter().filter(is_of_new_service);
-    new.map(|name| NewVolume { name, target: target.to_owned() }).collect()
+    new.map(|name| NewVolume { name, target: target.clone() }).collect()
+}
+
+/// Returns the target to list for new services. That is slow, and the default target concerns every
+/// project, so it is listed only for a well-known database that has no other place for its data.
+fn target_of_image_volumes(
+    stack: &Stack,
+    new_services: &[&compose::Service],
+    cluster: &dyn Cluster,
+) -> Option<String> {
+    let label = stack.backup_label().unwrap_or_default();
+    if let Some(named) = label.lines().find_map(|line| line.strip_prefix(TARGET)?.strip_prefix('='))
+    {
+        return (!named.is_empty() && !new_services.is_empty()).then(|| named.to_owned());
+    }
+
+    let mut specs = new_services.iter().filter_map(|service| decode_declared(&service.spec).ok());
+    let has_bare_database =
+        specs.any(|spec| is_database(&spec) && written_mounts(&spec).next().is_none());
+    if has_bare_database { cluster.default_target() } else { None }
 }
 
 /// The result of a search for earlier backups.

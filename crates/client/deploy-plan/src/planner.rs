@@ -13,8 +13,8 @@ use crate::files::Files;
 use crate::image_volumes::Unnamed;
 use crate::images::Image;
 use crate::{
-    Action, Error, Facts, Harms, Method, Notes, OnHarm, Plan, Request, Result, Sources, Step,
-    actions, added_keys, backups, conflicts, file_owners, host_paths, image_volumes, images,
+    Action, Cluster, Error, Facts, Harms, Method, Notes, OnHarm, Plan, Request, Result, Sources,
+    Step, actions, added_keys, backups, conflicts, file_owners, host_paths, image_volumes, images,
     leader, logins, method, one_off, places, platforms, port_defaults, renames, replication,
     sequence, sources, specs, take_over,
 };
@@ -164,33 +164,23 @@ fn conclude(mut draft: Draft<'_>, facts: Facts<'_>, notes: &mut Notes) -> Result
     }
     let mut plan = Plan { host_paths, ..resources_of(&draft) };
 
-    // The service of a one-off command is not changed, so its harms do not happen.
     if let Some(job_options) = &request.one_off {
+        // The service is not changed, so its harms do not happen. The job still creates volumes.
         draft.harms.iter().for_each(|harm| notes.warn(harm));
         plan.sources.left_out.clear();
         plan.job = Some(one_off::job(&draft, job_options, cluster)?);
-        return Ok(plan);
+        plan.harms.of_client = of_paths;
+    } else {
+        add_steps(&mut plan, &draft, cluster, notes)?;
+
+        let left_out = draft.sources.left_out.iter();
+        let edits = left_out.map(|seed| format!("your edits of {} are left out", seed.shown));
+        plan.harms.of_leader.clone_from(&draft.harms);
+        plan.harms.of_client = edits.chain(request.emptied.iter().cloned()).collect();
+        plan.harms.of_client.extend(of_paths);
+        plan.harms.of_client.extend_from_slice(&request.differing_files);
+        plan.harms.of_client.extend(added_keys::harms(&draft, &plan.steps));
     }
-
-    warn_of_orphans(&draft, notes);
-    plan.renamed = renames::pruned(&draft)?;
-    plan.steps = actions::steps(&draft, cluster)?;
-
-    let history = cluster.releases(&draft.stack.name)?;
-    plan.last_release = history.releases.first().map_or(0, |newest| newest.number);
-    plan.method = method::choose(&draft, &plan.steps, &history, notes)?;
-    if plan.method == Method::Nothing {
-        plan.steps.iter_mut().for_each(|step| step.action = Action::Keep);
-    }
-    plan.pulled = used_pulls(&draft, &plan.steps);
-
-    let left_out = draft.sources.left_out.iter();
-    let edits = left_out.map(|seed| format!("your edits of {} are left out", seed.shown));
-    plan.harms.of_leader.clone_from(&draft.harms);
-    plan.harms.of_client = edits.chain(request.emptied.iter().cloned()).collect();
-    plan.harms.of_client.extend(of_paths);
-    plan.harms.of_client.extend_from_slice(&request.differing_files);
-    plan.harms.of_client.extend(added_keys::harms(&draft, &plan.steps));
 
     // A take-over brings the data of the new volumes.
     if request.take_over.is_none() {
@@ -199,6 +189,8 @@ fn conclude(mut draft: Draft<'_>, facts: Facts<'_>, notes: &mut Notes) -> Result
         let found = backups::search(&new_volumes, cluster, facts.machine.now(), notes);
         harms.extend(found.harms);
         plan.unsearched = found.denied;
+    }
+    if request.take_over.is_none() && request.one_off.is_none() {
         take_over::suggest(&draft, cluster, notes);
     }
 
@@ -206,6 +198,28 @@ fn conclude(mut draft: Draft<'_>, facts: Facts<'_>, notes: &mut Notes) -> Result
         plan.harms.all().iter().for_each(|harm| notes.warn(harm));
     }
     Ok(plan)
+}
+
+/// Decides what happens to each service, and how that is sent.
+fn add_steps(
+    plan: &mut Plan,
+    draft: &Draft<'_>,
+    cluster: &dyn Cluster,
+    notes: &mut Notes,
+) -> Result<()> {
+    warn_of_orphans(draft, notes);
+    plan.renamed = renames::pruned(draft)?;
+    plan.steps = actions::steps(draft, cluster)?;
+
+    let history = cluster.releases(&draft.stack.name)?;
+    plan.last_release = history.releases.first().map_or(0, |newest| newest.number);
+    plan.method = method::choose(draft, &plan.steps, &history, notes)?;
+    if plan.method == Method::Nothing {
+        plan.steps.iter_mut().for_each(|step| step.action = Action::Keep);
+    }
+
+    plan.pulled = used_pulls(draft, &plan.steps);
+    Ok(())
 }
 
 /// Returns the plan that removes the orphans and creates what the services need, but has no steps.

@@ -89,8 +89,9 @@ impl Deploy {
     /// Creates what the job of a one-off command needs, and then the job.
     ///
     /// # Errors
-    /// If the cluster refuses a change.
+    /// If the user does not agree to a harm, or the cluster refuses a change.
     pub async fn run_once(mut self, client: &Client) -> Result<api::Service> {
+        self.confirm().await?;
         self.record_host_paths(client).await?;
         service::remove_all(client, &self.plan.removed, &WaitArgs::default()).await?;
         let created = self.create_resources(client).await?;
