@@ -211,6 +211,51 @@ fn two_deploys_of_a_stack_run_one_after_the_other() -> Result<()> {
     shop.assert_runs(0, last.trim().rsplit(':').next().unwrap_or_default())
 }
 
+/// Returns a project of 100 services, each with a secret and ten variables. Every fifth has a
+/// volume, and the next four depend on it.
+fn large_project(version: u32) -> String {
+    let variables: Vec<_> = (0..10).map(|index| format!("SETTING_{index}=value")).collect();
+    let mut services = "services:\n".to_owned();
+    let mut volumes = "volumes:\n".to_owned();
+    let mut secrets = "secrets:\n".to_owned();
+
+    for index in 0..100 {
+        let first = index - index % 5;
+        let role = if index == first {
+            volumes += &format!("  data{index}: {{}}\n");
+            format!("volumes: ['data{index}:/data']")
+        } else {
+            format!("depends_on: [app{first}]")
+        };
+        secrets += &format!("  key{index}: {{content: key}}\n");
+        services += &format!(
+            "  app{index}: {{image: 'app:{version}', {role}, secrets: [key{index}], environment: \
+             [{}], deploy: {{update_config: {{monitor: 1ms}}}}}}\n",
+            variables.join(", ")
+        );
+    }
+    services + &volumes + &secrets
+}
+
+#[test]
+#[ignore = "soak: deploys 100 services three times"]
+fn a_large_project_gets_what_its_dry_run_shows_and_is_rolled_back() -> Result<()> {
+    let shop = Shop::new(1)?;
+    let count = |text: String, part: &str| text.matches(part).count();
+    let images = || shop.run(0, "service ls --format {{.Image}}")?.ok();
+    shop.up(&large_project(1), "")?.ok()?;
+    assert_eq!(count(shop.up(&large_project(1), "--dry-run")?.ok()?, "(unchanged)"), 100);
+
+    assert_eq!(count(shop.up(&large_project(2), "--dry-run")?.ok()?, "app:1 -> app:2"), 100);
+    shop.up(&large_project(2), "")?.ok()?;
+    assert_eq!(count(images()?, "app:2"), 100);
+
+    shop.run(0, "compose -p shop rollback")?.ok()?;
+    assert_eq!(count(images()?, "app:1"), 100);
+    assert_eq!(shop.history(0)?, "1=deployed, 2=deployed, 3=deployed");
+    Ok(())
+}
+
 #[test]
 fn a_dry_run_shows_the_default_policy_of_a_service_with_a_new_secret() -> Result<()> {
     let shop = Shop::new(1)?;

@@ -66,6 +66,8 @@ pub(super) struct Batch {
     replaced: Vec<SavedFile>,
     /// Why that cannot be kept for a rollback, if so. `replaced` is then empty.
     pub unsaved: Option<CliError>,
+    /// Whether each node has its own copy of the volume.
+    pub has_separate_copies: bool,
 }
 
 impl Batch {
@@ -82,8 +84,14 @@ impl Batch {
         wanted.retain(|file| copies.iter().all(|copy| copy.reaches(file.relative())));
 
         let files = wanted.into_iter().map(|file| (file, Step::Nothing)).collect();
-        let volume = volume.to_owned();
-        let mut batch = Self { volume, source, files, replaced: Vec::new(), unsaved: None };
+        let mut batch = Self {
+            volume: volume.to_owned(),
+            source,
+            files,
+            replaced: Vec::new(),
+            unsaved: None,
+            has_separate_copies: copies.iter().any(|copy| copy.is_separate),
+        };
         for copy in &copies {
             let found = batch.read(copy).await?;
             let mut updated = Vec::new();
@@ -216,7 +224,7 @@ pub(super) async fn find_copies<'a>(
     loop {
         let copies = VolumeCopy::find_all(client, stack, volume).await?;
         let shown = match copies.first() {
-            Some(copy) => copy.require_visible().await,
+            Some(_) => require_all_visible(&copies).await,
             None if is_mounted(client, stack, volume).await? => Err(no_container()),
             None => return Err(no_container()),
         };
@@ -225,6 +233,13 @@ pub(super) async fn find_copies<'a>(
         }
         wait.pause().await;
     }
+}
+
+async fn require_all_visible(copies: &[VolumeCopy<'_>]) -> Result<()> {
+    for copy in copies {
+        copy.require_visible().await?;
+    }
+    Ok(())
 }
 
 /// A batch that has just been compared.

@@ -3,6 +3,7 @@
 //! | The file | The deploy |
 //! |---|---|
 //! | is new or edited | sends it, unless the application has changed it too |
+//! | is so, and each node has a copy | also needs consent, because a later copy lacks the edit |
 //! | is removed, and the volume still has it | needs consent, because no file is ever deleted |
 //! | differs in a volume without a [`Baseline`] | needs consent, because either may be the newer |
 //!
@@ -133,6 +134,14 @@ impl<'a> Edits<'a> {
                     seed.shown
                 )),
                 Ok(batch) => {
+                    if batch.has_separate_copies {
+                        self.harms.push(format!(
+                            "{} has a copy on each node, and only those in use now get your \
+                             edits; add :ro to deploy them on every node",
+                            seed.shown
+                        ));
+                    }
+
                     batch.record_in(&mut sent);
                     self.transfer.add(seed.shown.clone(), batch);
                 }

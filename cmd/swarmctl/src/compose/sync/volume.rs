@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use compose::{Owners, SeedFile};
 use deploy::Fingerprint;
 use tar::{EntryType, Header, HeaderMode};
+use types::claim::{Copies, PIN_LABEL};
 use wire::api::list_tasks_request::Filters;
 use wire::api::task_spec::Runtime;
 use wire::api::{Mount, Service, Task, TaskSpec, TaskState};
@@ -71,12 +72,19 @@ pub(super) struct VolumeCopy<'a> {
     target: PathBuf,
     /// The targets below that at which the container has something else.
     covered: Vec<PathBuf>,
+    /// Whether each node has other files under the name of the volume.
+    pub is_separate: bool,
+    /// Whether it is such a copy, and a task is meant to run on it. No other stands in for it.
+    is_needed: bool,
 }
 
-/// Returns the tasks with a container on the nodes that have a replica of the service now, newest
-/// first. In a crash loop, the newest task waits for its start, and earlier ones have ended.
-async fn tasks_with_containers(client: &Client, service: &Service) -> Result<Vec<Task>> {
-    let current = replicas::of(client, [service]).await?;
+/// Returns the tasks with a container on the nodes that have a `current` replica of the service,
+/// newest first. In a crash loop, the newest task waits for its start, and earlier ones have ended.
+async fn tasks_with_containers(
+    client: &Client,
+    service: &Service,
+    current: &[Task],
+) -> Result<Vec<Task>> {
     let filters = Filters { service_ids: vec![service.id.clone()], ..Filters::default() };
     let mut tasks = list::tasks(client, &filters, false).await?;
 
@@ -121,6 +129,19 @@ fn root_of<'a>(mount: &'a Mount, volume: &str) -> Option<&'a Path> {
     target.ancestors().nth(subpath.components().count())
 }
 
+/// Returns whether a task's mount gives each node a copy of its own.
+fn has_separate_copies(task: &Task, mount: &Mount) -> bool {
+    let Ok(mount) = types::container::Mount::try_from(mount.clone()) else {
+        return false;
+    };
+    if let Some(copies) = mount.copies() {
+        return copies == Copies::PerNode;
+    }
+
+    let is_global = task.slot == 0 && task.job_iteration.is_none();
+    is_global || mount.volume_flag(PIN_LABEL) == Some(false)
+}
+
 impl<'a> VolumeCopy<'a> {
     /// Finds a container that writes to the whole volume on each node that has one. It prefers a
     /// running one, but a service that fails because of its files must be reachable too.
@@ -141,27 +162,48 @@ impl<'a> VolumeCopy<'a> {
         let mut found = Vec::new();
         for (name, service) in &services {
             if has_mount(service, volume) {
-                let tasks = tasks_with_containers(client, service).await?.into_iter();
-                found.extend(tasks.filter_map(|task| Self::of(client, name, task, volume)));
+                let current = replicas::of(client, [service]).await?;
+                let tasks = tasks_with_containers(client, service, &current).await?.into_iter();
+                found.extend(
+                    tasks.filter_map(|task| Self::of(client, name, task, &current, volume)),
+                );
             }
         }
 
-        if found.iter().any(|copy| replicas::runs(&copy.task)) {
-            found.retain(|copy| replicas::runs(&copy.task));
-        } else {
-            found = Self::prefer_visible(found).await;
-        }
+        let (mut copies, mut stopped): (Vec<_>, Vec<_>) =
+            found.into_iter().partition(|copy| replicas::runs(&copy.task));
+        stopped.retain(|copy| copy.adds_to(&copies));
+        copies.extend(Self::prefer_visible(stopped).await);
 
-        found.sort_by_key(|copy| (copy.task.node_id.clone(), copy.covered.len()));
-        found.dedup_by(|a, b| a.task.node_id == b.task.node_id);
-        Ok(found)
+        copies.sort_by_key(|copy| (copy.task.node_id.clone(), copy.covered.len()));
+        copies.dedup_by(|a, b| a.task.node_id == b.task.node_id);
+        Ok(copies)
+    }
+
+    /// Returns whether this copy must be used although there are `better` containers.
+    fn adds_to(&self, better: &[Self]) -> bool {
+        let has_node = better.iter().any(|other| other.task.node_id == self.task.node_id);
+        better.is_empty() || (self.is_needed && !has_node)
     }
 
     /// Returns the copy that a task has, if it writes to the whole volume.
-    fn of(client: &'a Client, service: &str, task: Task, volume: &str) -> Option<Self> {
+    fn of(
+        client: &'a Client,
+        service: &str,
+        task: Task,
+        current: &[Task],
+        volume: &str,
+    ) -> Option<Self> {
         let mounts = mounts(task.spec.as_ref());
         let is_whole = |mount: &&Mount| root_of(mount, volume) == Some(Path::new(&mount.target));
-        let target = PathBuf::from(&mounts.iter().find(is_whole)?.target);
+        let mount = mounts.iter().find(is_whole)?;
+        let target = PathBuf::from(&mount.target);
+
+        let is_separate = has_separate_copies(&task, mount);
+        let is_wanted_here = |replica: &Task| {
+            replica.node_id == task.node_id && replica.desired_state() <= TaskState::Running
+        };
+        let is_needed = is_separate && current.iter().any(is_wanted_here);
 
         let covered = mounts
             .iter()
@@ -169,11 +211,19 @@ impl<'a> VolumeCopy<'a> {
             .map(|other| PathBuf::from(&other.target))
             .filter(|other| other.starts_with(&target))
             .collect();
-        Some(Self { client, service: service.to_owned(), task, target, covered })
+        Some(Self {
+            client,
+            service: service.to_owned(),
+            task,
+            target,
+            covered,
+            is_separate,
+            is_needed,
+        })
     }
 
-    /// Keeps the first container of each node that shows the volume. If no container does, all
-    /// stay, so that the caller learns why.
+    /// Keeps the first container of each node that shows the volume. If a copy has no such
+    /// container, its others stay, so that the caller learns why.
     async fn prefer_visible(copies: Vec<Self>) -> Vec<Self> {
         let mut visible: Vec<Self> = Vec::new();
         let mut others = Vec::new();
@@ -185,7 +235,10 @@ impl<'a> VolumeCopy<'a> {
                 others.push(copy);
             }
         }
-        if visible.is_empty() { others } else { visible }
+
+        others.retain(|copy| copy.adds_to(&visible));
+        visible.extend(others);
+        visible
     }
 
     fn container(&self) -> Container<'_> {
