@@ -250,7 +250,10 @@ fn a_large_project_gets_what_its_dry_run_shows_and_is_rolled_back() -> Result<()
     shop.up(&large_project(2), "")?.ok()?;
     assert_eq!(count(images()?, "app:2"), 100);
 
-    shop.run(0, "compose -p shop rollback")?.ok()?;
+    // The 20 services with data have one reason.
+    let refusal = shop.run(0, "compose -p shop rollback")?.refused(1)?;
+    assert_eq!(count(refusal, "an earlier image starts on data"), 1);
+    shop.run(0, "compose -p shop rollback --accept")?.ok()?;
     assert_eq!(count(images()?, "app:1"), 100);
     assert_eq!(shop.history(0)?, "1=deployed, 2=deployed, 3=deployed");
     Ok(())

@@ -161,6 +161,7 @@ async fn show_and_ask(
         out::note(&format!("warning: {warning}"));
     }
 
+    let unaccepted = &deploy_plan::group_harms(unaccepted);
     let keeping_helps = preview.returns_credentials && !args.keep_variables && !args.accept;
     if !unaccepted.is_empty() && (dry_run || !consent::can_ask()) {
         let hint = if keeping_helps { format!("\n{KEEP_HINT}") } else { String::new() };

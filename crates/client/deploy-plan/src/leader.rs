@@ -127,6 +127,11 @@ fn group_warnings(mut warnings: Vec<&str>) -> Vec<String> {
     warnings.into_iter().map(str::to_owned).chain(shared.iter().map(Reason::sentence)).collect()
 }
 
+/// Returns harms as a refusal lists them: one that many services share is stated once.
+pub fn group_harms(harms: &[String]) -> Vec<String> {
+    group_warnings(harms.iter().map(String::as_str).collect())
+}
+
 /// States each cause once with its services, and then each hint once on a line of its own.
 fn join_refusals(refusals: &[String]) -> String {
     let causes = refusals.iter().filter_map(|refusal| refusal.split(HINT_PREFIX).next());

@@ -59,6 +59,7 @@ pub use image_volumes::inspect::{AnonymousMount, Detail, require_named_volumes};
 pub use image_volumes::spec::volume_at;
 pub use images::{Lookup, former_images};
 pub use joining::failed_adoption;
+pub use leader::group_harms;
 pub use no_cluster::NoCluster;
 pub use notes::Notes;
 pub use one_off::OneOffOptions;

@@ -213,4 +213,32 @@ mod tests {
         assert_eq!(redeploy(on, on, None).0, "", "a recovered volume stays on one copy");
         assert!(redeploy(off, on, None).0.contains("becomes replicated"));
     }
+
+    #[test]
+    fn the_top_level_key_announces_the_conversion_of_an_image_volume_once() {
+        let volumes = Volumes(vec![LocalVolume {
+            name: image_volume::name("shop_db", 1, "/data"),
+            locations: vec![VolumeLocation::default()],
+            ..LocalVolume::default()
+        }]);
+        let placed = |key: &str, mounts: &str| {
+            let services = format!("services: {{db: {{image: a, volumes: [{mounts}]}}}}");
+            let mut stack = stack_of(&format!("name: shop\n{key}\n{services}\nvolumes: {{v: }}"));
+            stack.place(&[]).unwrap();
+            stack
+        };
+
+        let stack = placed("x-replicated: true", "");
+        let notes = conversions(&stack, &[], &volumes).concat();
+        assert!(notes.contains("becomes replicated"), "{notes}");
+
+        let mut deployed = stack.services[0].spec.clone();
+        labels_mut(&mut deployed).insert(LABEL.to_owned(), Coverage::On.name().to_owned());
+        assert_eq!(conversions(&stack, &[&deployed], &volumes).concat(), "");
+
+        // Neither of these projects replicates the volume.
+        for stack in [placed("", ""), placed("x-replicated: true", "'v:/data'")] {
+            assert_eq!(conversions(&stack, &[], &volumes).concat(), "");
+        }
+    }
 }

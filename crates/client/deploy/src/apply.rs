@@ -52,7 +52,7 @@ impl Deploy {
     /// # Errors
     /// If there are harms, and the user does not agree.
     pub async fn confirm(&mut self) -> Result<()> {
-        let harms = self.plan.unaccepted_harms();
+        let harms = deploy_plan::group_harms(&self.plan.unaccepted_harms());
         if !self.is_confirmed && !harms.is_empty() {
             consent::ask(&attempt(), &harms).await?;
             // The answer may have taken any time.

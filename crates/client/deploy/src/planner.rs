@@ -192,7 +192,7 @@ pub async fn preview(
 /// # Errors
 /// If the plan has harms that the user has not accepted.
 pub fn refuse_harms(plan: &Plan) -> Result<()> {
-    let harms = plan.unaccepted_harms();
+    let harms = deploy_plan::group_harms(&plan.unaccepted_harms());
     if harms.is_empty() { Ok(()) } else { Err(consent::refusal(&attempt(), &harms)) }
 }
 
