@@ -27,8 +27,10 @@ const WATCHING_SITE: &str = r#"services:
 const SITE_ON_EACH_NODE: &str = r#"services:
   web:
     <<: *base
-    command: [sh, -c, "until [ -e /www/fragile ] && grep crash /www/page; do sleep 0.3; done; exit 1"]
-    deploy: {mode: global, update_config: {monitor: 3s}, restart_policy: {condition: any, delay: 2s}}
+    command:
+      [sh, -c, "until [ -e /www/fragile ] && grep crash /www/page; do sleep 0.3; done; exit 1"]
+    deploy:
+      {mode: global, update_config: {monitor: 3s}, restart_policy: {condition: any, delay: 2s}}
     volumes: ["./html:/www"]
 "#;
 
