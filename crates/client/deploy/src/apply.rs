@@ -52,7 +52,7 @@ impl Deploy {
     /// # Errors
     /// If there are harms, and the user does not agree.
     pub async fn confirm(&mut self) -> Result<()> {
-        let harms = self.plan.unaccepted_harms();
+        let harms = deploy_plan::group_harms(&self.plan.unaccepted_harms());
         if !self.is_confirmed && !harms.is_empty() {
             consent::ask(&attempt(), &harms).await?;
             // The answer may have taken any time.
@@ -89,8 +89,9 @@ impl Deploy {
     /// Creates what the job of a one-off command needs, and then the job.
     ///
     /// # Errors
-    /// If the cluster refuses a change.
+    /// If the user does not agree to a harm, or the cluster refuses a change.
     pub async fn run_once(mut self, client: &Client) -> Result<api::Service> {
+        self.confirm().await?;
         self.record_host_paths(client).await?;
         service::remove_all(client, &self.plan.removed, &WaitArgs::default()).await?;
         let created = self.create_resources(client).await?;
