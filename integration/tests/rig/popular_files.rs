@@ -125,6 +125,24 @@ fn a_sealed_server_on_its_host_name_answers_but_cannot_reach_its_node() -> Resul
 
 #[test]
 #[ignore = "soak: boots hosts with their own engines"]
+fn a_file_that_is_added_to_an_empty_directory_fails_the_deploy_once() -> Result<()> {
+    let Some(cluster) = cluster(1, 0)? else {
+        return Ok(());
+    };
+    let dags = cluster.dir().join("dags");
+    fs::create_dir(&dags)?;
+    compose(&cluster, "flow", WRITABLE, UP)?.ok()?;
+
+    fs::write(dags.join("a"), "1")?;
+    let refusal = compose(&cluster, "flow", WRITABLE, UP)?.refused(1)?;
+    assert!(refusal.contains("your edits of ./dags are left out"), "{refusal}");
+
+    compose(&cluster, "flow", WRITABLE, &format!("{UP} --accept"))?.ok()?;
+    compose(&cluster, "flow", WRITABLE, UP)?.ok().map(drop)
+}
+
+#[test]
+#[ignore = "soak: boots hosts with their own engines"]
 fn edits_reach_a_writable_directory_and_spare_the_changes_of_the_application() -> Result<()> {
     let Some(cluster) = cluster(1, 0)? else {
         return Ok(());

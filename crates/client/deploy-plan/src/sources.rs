@@ -35,6 +35,8 @@ pub const SOURCE_LABEL: &str = "swarmctl.content-of";
 pub struct Sources {
     /// Those whose files are copied into new volumes.
     pub copied: Vec<Seed>,
+    /// Those whose new volumes begin empty.
+    pub empty: Vec<Seed>,
     /// Those whose volumes keep other files than the project has.
     pub unsent: Vec<Seed>,
     /// Those with edits that the user has not been asked about. Leaving them out is a harm.
@@ -207,7 +209,8 @@ impl Attacher<'_> {
         }
 
         if content.secrets.is_empty() {
-            self.kept.push(seed.shown);
+            self.kept.push(seed.shown.clone());
+            self.sources.empty.push(seed);
         } else if self.existing.volumes.is_replicated(&seed.volume) {
             // Such a volume exists before its first task, so only its primary knows whether it
             // still needs the content. A baseline would make `compose sync` skip the edits.

@@ -30,7 +30,8 @@ fn unreadable(seed: &Seed, why: impl std::fmt::Display) -> CliError {
 /// failure does not stop the deploy.
 pub(crate) async fn store_baselines(client: &Client, plan: &Plan) {
     let stack = &plan.stack.name;
-    for seed in plan.sources.copied.iter().filter(|seed| seed.directory().is_some()) {
+    let sources = plan.sources.copied.iter().chain(&plan.sources.empty);
+    for seed in sources.filter(|seed| seed.directory().is_some()) {
         if let Ok(baseline) = Baseline::of_source(seed) {
             let _best_effort = baseline.store(client, stack, &seed.volume).await;
         }
