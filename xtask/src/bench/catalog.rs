@@ -29,14 +29,24 @@ pub(super) const BENCHMARKS: &[Benchmark] = &[
     Benchmark {
         name: "replicated-failover",
         commands: &["integration/bench/replicated_failover.py $PROGRAMS ROUNDS"],
-        tables: &[Table {
-            rows: &["/rows"],
-            columns: &[
-                ("Time from the power cut until", "/step", 0),
-                ("The primary was a follower (s)", "/follower_secs", 2),
-                ("The primary was the leader (s)", "/leader_secs", 2),
-            ],
-        }],
+        tables: &[
+            Table {
+                rows: &["/database"],
+                columns: &[
+                    ("Time from the power cut of the database until", "/step", 0),
+                    ("Its machine was a follower (s)", "/follower_secs", 2),
+                    ("Its machine was the leader (s)", "/leader_secs", 2),
+                ],
+            },
+            Table {
+                rows: &["/worker"],
+                columns: &[
+                    ("Time from the power cut of the worker until", "/step", 0),
+                    ("Its machine was a follower (s)", "/follower_secs", 2),
+                    ("Its machine was the leader (s)", "/leader_secs", 2),
+                ],
+            },
+        ],
     },
     Benchmark {
         name: "slow",
