@@ -13,6 +13,7 @@ use cluster_state::State;
 use futures_util::future::join_all;
 use raft_node::{Disk, Handle, Status};
 use raft_store::{ReplicatedStore, former_managers, peer_status, raft};
+use tokio::sync::watch;
 use tokio::time::timeout;
 use transport::Dialer;
 use types::NodeId;
@@ -20,8 +21,8 @@ use types::defaults::LISTEN_PORT;
 
 use crate::config::{ManagerConfig, StartError};
 
-/// How long the manager may take to replay its log and elect itself.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a manager that needs other votes may take to replay its log.
+const REPLAY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node that is off, or drops the packets, delays the start by this much.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,8 +38,7 @@ pub(crate) async fn check(
     handle: &Handle,
     store: &ReplicatedStore,
 ) -> Result<(), StartError> {
-    let mut statuses = handle.status();
-    let _decided_below = timeout(ELECTION_TIMEOUT, statuses.wait_for(has_started)).await.is_ok();
+    wait_for_start(handle.status()).await;
 
     let status = handle.status_now();
     let members = raft::members(&status);
@@ -68,6 +68,18 @@ pub(crate) async fn check(
     Err(StartError::Superseded(addr))
 }
 
+/// Waits until the raft node leads, or needs others for that. The only voter gets no time limit: a
+/// disk from a snapshot can be very slow at first, and the manager would then lead without asking.
+async fn wait_for_start(mut statuses: watch::Receiver<Arc<Status>>) {
+    while timeout(REPLAY_TIMEOUT, statuses.wait_for(has_started)).await.is_err() {
+        let status = statuses.borrow();
+        let is_only_voter = status.membership.voters.iter().eq([&status.id]);
+        if !is_only_voter {
+            return;
+        }
+    }
+}
+
 /// Whether the raft node leads, or cannot do that by itself.
 fn has_started(status: &Arc<Status>) -> bool {
     let needs_others = status.applied >= status.committed && status.membership.members.len() != 1;
@@ -91,4 +103,61 @@ fn addresses_of_others(state: &State, config: &ManagerConfig) -> BTreeSet<(NodeI
         }
     }
     addresses
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use consensus::{Health, Member, Membership, RaftId, Removal, Role};
+
+    use super::*;
+
+    const OWN_ID: u64 = 7;
+    const LONG: Duration = Duration::from_secs(600);
+
+    /// Returns the status of a manager that has not replayed its log yet.
+    fn replaying(only_voter: u64) -> Status {
+        let voter = RaftId::new(only_voter).unwrap();
+        let member = Member { raft_id: voter, node_id: "n".into(), addr: "m:1".into() };
+        let membership = Membership {
+            voters: [voter].into(),
+            members: [(voter, member)].into(),
+            ..Membership::default()
+        };
+
+        Status {
+            id: RaftId::new(OWN_ID).unwrap(),
+            role: Role::Follower,
+            term: 1,
+            leader_id: None,
+            leader: None,
+            ready_term: None,
+            applied: 1,
+            committed: 9,
+            last: 9,
+            membership: Arc::new(membership),
+            progress: BTreeMap::new(),
+            removal: Removal::No,
+            health: Health::default(),
+            disk: Disk::Ok,
+            stopped: None,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_only_voter_is_awaited_however_slow_its_disk_is() {
+        let (sender, statuses) = watch::channel(Arc::new(replaying(OWN_ID)));
+        let mut start = Box::pin(wait_for_start(statuses));
+        assert!(timeout(LONG, &mut start).await.is_err(), "it would lead without asking");
+
+        sender.send_replace(Arc::new(Status { ready_term: Some(2), ..replaying(OWN_ID) }));
+        timeout(LONG, start).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_manager_that_needs_another_vote_is_not_awaited() {
+        let (_sender, statuses) = watch::channel(Arc::new(replaying(OWN_ID + 1)));
+        timeout(LONG, wait_for_start(statuses)).await.unwrap();
+    }
 }
