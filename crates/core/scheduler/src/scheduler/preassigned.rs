@@ -19,7 +19,8 @@ use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use types::{Node, NodeId, NodeState, SlotKey, Task, TaskState};
+use cluster_state::State;
+use types::{Node, NodeId, NodeState, ServiceId, SlotKey, Task, TaskState, Timestamp};
 
 use super::{Charge, Cycle, Scheduler};
 use crate::failures::SpecKey;
@@ -37,6 +38,36 @@ pub(super) struct PendingTask<'a> {
     requirements: Requirements,
     constraints: Constraints,
     pub(super) affinities: ResolvedAffinities,
+}
+
+/// The order in which tasks of one priority get the room on the node of their volumes.
+///
+/// It must not depend on the IDs of tasks, which differ between a prediction and the failover.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PinnedOrder {
+    /// A task that has never had room must not take that of one which ran before the failover.
+    is_newcomer: bool,
+    service_created_at: Timestamp,
+    service: ServiceId,
+    slot: u64,
+}
+
+impl PinnedOrder {
+    /// Returns `None` for a task that was created for its node.
+    fn of(task: &Task, view: &State) -> Option<Self> {
+        if task.node_id.is_some() {
+            return None;
+        }
+
+        let service = view.services().get(task.service_id?)?;
+        let mut of_slot = view.tasks().of_slot(service.id, task.slot);
+        Some(Self {
+            is_newcomer: of_slot.all(|earlier| earlier.node_id.is_none()),
+            service_created_at: service.meta.created_at,
+            service: service.id,
+            slot: task.slot,
+        })
+    }
 }
 
 /// When a task must be looked at again.
@@ -69,7 +100,9 @@ impl Scheduler {
 
             let mut tasks: Vec<_> =
                 self.queue.preassigned(node).filter_map(|id| cycle.pending(id)).collect();
-            tasks.sort_by_key(|task| Reverse(Priority::of(&task.service_spec)));
+            tasks.sort_by_cached_key(|task| {
+                (Reverse(Priority::of(&task.service_spec)), PinnedOrder::of(task, cycle.view))
+            });
 
             let mut is_settled = true;
             for task in tasks {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::Action;
+use cluster_state::{Action, NewTask};
 use types::container::{Mount, MountKind};
 use types::{
     Availability, Claim, ClaimId, Cluster, ClusterSpec, Inventory, Service, ServiceMode,
@@ -82,6 +82,68 @@ fn a_task_that_was_made_for_another_node_does_not_take_the_claim_along() {
 
     assert_eq!(world.err(task), "no suitable node (volume \"rows\" is on node host-1)");
     assert_eq!(world.state.claim("rows", 1).unwrap().node, node_id(1));
+}
+
+/// Like [`world_with_claim`], with services 2 and 3 on the volume. The node has room for one.
+fn world_with_rivals() -> Scheduling {
+    let mut world = world_with_claim(1);
+    let with_volume = world.state.services().get(service_id(1)).unwrap().spec.clone();
+
+    for number in [2, 3] {
+        world.create(service(number, |spec| {
+            spec.mode = ServiceMode::Replicated { replicas: 1 };
+            spec.task = with_volume.task.clone();
+            reserve(spec, 3 * CPU, 0);
+        }));
+    }
+    world
+}
+
+/// Adds a pending task to the only slot of a service.
+fn pending_in_slot(world: &mut Scheduling, service: u64, id: TaskId) {
+    let service = world.state.services().get(service_id(service)).unwrap();
+    let new = NewTask {
+        id,
+        service: service.id,
+        spec_version: service.spec_version,
+        slot: 1,
+        node: None,
+        desired_state: TaskState::Running,
+        job_iteration: None,
+    };
+    world.act([Action::NewTask(new), Action::Allocate { task: id }]);
+}
+
+#[test]
+fn the_ids_of_pinned_tasks_do_not_decide_which_one_gets_the_room() {
+    for [of_first, of_second] in [[1, 2], [2, 1]].map(|ids| ids.map(task_id)) {
+        let mut world = world_with_rivals();
+        pending_in_slot(&mut world, 2, of_first);
+        pending_in_slot(&mut world, 3, of_second);
+
+        set_availability(&mut world, 1, Availability::Active);
+        world.settle();
+
+        assert_eq!((world.node_of(of_first), world.node_of(of_second)), (Some(1), None));
+    }
+}
+
+#[test]
+fn a_pinned_task_that_never_had_room_does_not_take_that_of_a_successor() {
+    let [waiting, lost, successor] = [1, 2, 3].map(task_id);
+    let mut world = world_with_rivals();
+    set_availability(&mut world, 1, Availability::Active);
+    pending_in_slot(&mut world, 3, lost);
+    world.settle();
+    pending_in_slot(&mut world, 2, waiting);
+    world.settle();
+
+    world.desire(lost, TaskState::Shutdown);
+    world.report(lost, TaskState::Shutdown);
+    pending_in_slot(&mut world, 3, successor);
+    world.settle();
+
+    assert_eq!((world.node_of(successor), world.node_of(waiting)), (Some(1), None));
 }
 
 /// A stock engine as node 1, and node 2, on which the image `known` has filled its volume.
