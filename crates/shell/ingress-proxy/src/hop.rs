@@ -52,8 +52,9 @@ const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a node is checked while it is silent or has open tunnels.
 const MONITOR_PERIOD: Duration = Duration::from_secs(2);
 
-/// A node counts as lost after this many failed checks in a row.
-const MONITOR_FAILURES_MAX: u32 = 3;
+/// A node counts as lost once every check has failed for this long. The tunnels must outlast a pause
+/// of 20 s, even if the first check fails at once.
+const MONITOR_PATIENCE: Duration = Duration::from_secs(25);
 
 /// Returns the value of [`TARGET`] for a task.
 pub(crate) fn target(task: &str, to: Upstream) -> HeaderValue {
@@ -221,11 +222,12 @@ impl HopClient {
 
     /// Keeps a shared connection open. Its pings close it when the node is lost.
     async fn check_until_lost(self: Arc<Self>, failed: CancellationToken) {
-        let mut failures = 0;
-        while failures < MONITOR_FAILURES_MAX {
+        let mut answered_at = Instant::now();
+        while answered_at.elapsed() < MONITOR_PATIENCE {
             sleep(MONITOR_PERIOD).await;
-            // A success resets the count.
-            failures = self.shared_stream().await.map_or(failures + 1, |_| 0);
+            if self.shared_stream().await.is_ok() {
+                answered_at = Instant::now();
+            }
         }
         failed.cancel();
     }

@@ -1,5 +1,6 @@
 //! Idle connections to a lost task end, and those that still work do not.
 
+use std::ops::RangeInclusive;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -73,6 +74,16 @@ fn wait_counts(cluster: &Cluster, limit: Duration, expected: &[(&str, &str)]) ->
     })
 }
 
+/// Waits until `db` has this many connections open. The nodes' checks add to those that have ended.
+fn wait_open_at_db(cluster: &Cluster, limit: Duration, wanted: RangeInclusive<u32>) -> Result<()> {
+    cluster.wait("the connections of db", limit, |cluster| {
+        let found = counts(cluster, "at-db")?;
+        let (open, _ended) = found.split_once(' ').context("no counts")?;
+        ensure!(wanted.contains(&open.parse()?), "db has {found} open and ended connections");
+        Ok(Some(()))
+    })
+}
+
 /// Connects the two tasks in both directions, and two visitors to `db`.
 fn connect(cluster: &Cluster, through_virtual_ip: usize) -> Result<()> {
     let address = |name: &str| {
@@ -142,13 +153,11 @@ fn the_connections_to_a_task_that_stays_end_only_after_a_long_silence() -> Resul
 
     cluster.rig()?.isolate(2)?;
     wait_counts(&cluster, SLOW, &survivors("0 1"))?;
+    wait_open_at_db(&cluster, SOON, 3..=3)?;
 
-    // The task that returns must not keep the locks of the tasks that have given up.
+    // The task that returns must not keep the locks of the tasks that have given up. Only the
+    // connection of the visitor may stay.
     cluster.rig()?.heal()?;
     wait_counts(&cluster, SLOW, &[("from-db", "0 1")])?;
-    cluster.wait("all but the visitor's to end", SLOW, |cluster| {
-        let found = counts(cluster, "at-db")?;
-        ensure!(found.starts_with(['0', '1']), "db has {found} open and ended connections");
-        Ok(Some(()))
-    })
+    wait_open_at_db(&cluster, SLOW, 0..=1)
 }
