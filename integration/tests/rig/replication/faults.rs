@@ -1,7 +1,7 @@
 //! Power cuts, partitions, pauses, moves and reboots.
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
@@ -14,6 +14,10 @@ const SURVIVES: &str = "shop survives the loss of any one machine.";
 
 /// The longest pause of a machine that must do no harm.
 const PAUSE: Duration = Duration::from_secs(8);
+
+/// A node with a stopped engine is down after 30 s. A primary that is down for any other reason gets
+/// another minute while the standby reaches it.
+const STOPPED_ENGINE_MAX: Duration = Duration::from_secs(80);
 
 /// Deploys the project, and follows the verdict's advice until nothing prevents its survival.
 fn deploy_until_it_survives(shop: &Shop) -> Result<()> {
@@ -147,6 +151,35 @@ fn a_project_with_the_one_line_survives_the_loss_of_any_machine() -> Result<()> 
     let Pair { standby, .. } = shop.pair(DATA)?;
     pause(&mut shop, standby, "a pause of the standby")?;
     compare_copies(&shop)
+}
+
+#[test]
+#[ignore = "soak: waits until a node without its engine counts as down"]
+fn a_stopped_engine_fails_over_as_soon_as_its_node_is_down() -> Result<()> {
+    let Some(mut shop) = Shop::prepare(MANAGERS)? else {
+        return Ok(());
+    };
+    shop.deploy(&project(""))?;
+    shop.await_two_copies()?;
+    shop.check("the first deploy")?;
+    let Pair { primary, standby } = shop.pair(DATA)?;
+    shop.avoid(primary);
+
+    // The containers outlive their engine, so the old database takes orders until the failover.
+    let stopped_at = Instant::now();
+    shop.cluster.rig()?.kill_engine(primary + 1)?;
+    shop.cluster
+        .wait("the database on the standby", SLOW, |_| Ok(shop.database_on(standby)?.pop()))?;
+
+    let outage = stopped_at.elapsed();
+    println!("== the database has started on the standby after {outage:.1?}");
+    ensure!(outage < STOPPED_ENGINE_MAX, "the failover has taken {outage:.1?}");
+    shop.check("a stopped engine")?;
+
+    shop.cluster.rig()?.start_engine(primary + 1)?;
+    shop.await_two_copies()?;
+    ensure!(shop.database_on(primary)?.is_empty(), "the old database still runs");
+    shop.check("the return of the engine")
 }
 
 #[test]
