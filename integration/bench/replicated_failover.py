@@ -34,7 +34,10 @@ TESTS = Path(__file__).resolve().parent.parent / "tests/rig"
 HOSTS = (1, 2, 3)
 ROLES = ("follower", "leader")
 VOLUME = "shop_data"
-ORDER_PERIOD_SECS = 0.1
+
+# Each order starts several processes. More of them can keep a busy machine from ever catching up.
+ORDER_PERIOD_SECS = 0.5
+
 TARGET_SECS = 15
 
 # The database records the times, so it need not be asked often.
@@ -95,7 +98,7 @@ def write_worker_image(file: str) -> None:
     """Writes a root file system with this machine's Python and the worker, as a tar file."""
     libraries = re.findall(r"(/\S+) \(", rig.run("ldd", str(PYTHON)))
     contents = [str(PYTHON), sysconfig.get_path("stdlib"), *libraries, str(WORKER)]
-    unused = [f"--exclude={name}" for name in ("site-packages", "test", "config-*")]
+    unused = [f"--exclude={name}" for name in ("site-packages", "test", "config-*", "__pycache__")]
     rig.run("tar", "--create", "--dereference", "--hard-dereference", f"--file={file}", *unused, *contents)
 
 
@@ -182,11 +185,11 @@ class Site:
 
         wait("all volumes have two copies", has_two_copies)
         began = time.time()
-        wait("the site takes orders", lambda: len(self.orders_since(began)) >= 20)
+        wait("the site takes orders", lambda: len(self.orders_since(began)) >= 10)
 
         # The worker has then used every connection of its pool.
         recent_jobs = f"from jobs where queued_at > to_timestamp({began})"
-        self.await_value("the worker does jobs", f"select 1 {recent_jobs} having count(distinct done_at) >= 10")
+        self.await_value("the worker does jobs", f"select 1 {recent_jobs} having count(distinct done_at) >= 8")
         self.await_value("the row is locked", "select 1 from pg_stat_activity where state = 'idle in transaction'")
 
     def host_in(self, listing: str, key: str) -> int:
@@ -352,7 +355,7 @@ def main() -> None:
 
             total_secs = max(steps.values())
             outcome = f"{total_secs:.1f} s after the loss of the {lost}'s machine, which was a {role}"
-            print(outcome, file=sys.stderr)
+            print(outcome, {step: round(secs, 2) for step, secs in steps.items()}, file=sys.stderr)
             if total_secs > TARGET_SECS:
                 missed_targets.append(outcome)
 

@@ -75,7 +75,7 @@ impl PinnedTasks {
             return false;
         }
 
-        // A stock engine claims none, so only the volumes of other services tell of an image's data.
+        // A stock engine claims none, so only other services' volumes tell of an image's data.
         if self.has_stock_engine && task.service_id.is_some() && !task.service_spec.mode.is_global()
         {
             return true;

@@ -52,8 +52,8 @@ const RESERVATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a node is checked while it is silent or has open tunnels.
 const MONITOR_PERIOD: Duration = Duration::from_secs(2);
 
-/// A node counts as lost once every check has failed for this long. The tunnels must outlast a pause
-/// of 20 s, even if the first check fails at once.
+/// A node counts as lost once every check has failed for this long. The tunnels must outlast a
+/// pause of 20 s, even if the first check fails at once.
 const MONITOR_PATIENCE: Duration = Duration::from_secs(25);
 
 /// Returns the value of [`TARGET`] for a task.

@@ -15,8 +15,8 @@ const SURVIVES: &str = "shop survives the loss of any one machine.";
 /// The longest pause of a machine that must do no harm.
 const PAUSE: Duration = Duration::from_secs(8);
 
-/// A node with a stopped engine is down after 30 s. A primary that is down for any other reason gets
-/// another minute while the standby reaches it.
+/// A node with a stopped engine is down after 30 s. A primary that is down for any other reason
+/// gets another minute while the standby reaches it.
 const STOPPED_ENGINE_MAX: Duration = Duration::from_secs(80);
 
 /// Deploys the project, and follows the verdict's advice until nothing prevents its survival.
