@@ -56,7 +56,7 @@ impl Store {
         })?;
 
         let node = |role| self.cluster.index_of(&self.field(role)?);
-        Ok(Pair { primary: node("Primary")?, standby: node("Standby")? })
+        Ok(Pair { primary: node("PrimaryNode")?, standby: node("StandbyNode")? })
     }
 
     fn in_task(&self, script: &str) -> Result<String> {
