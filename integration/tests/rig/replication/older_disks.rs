@@ -174,7 +174,7 @@ fn restore_both(store: &mut Store) -> Result<()> {
     store.restore(&WORKERS)?;
 
     let alerts = store.cluster.wait("a problem that names both nodes", SLOW, |_| {
-        let alerts = store.ask(&["alert", "ls"])?;
+        let alerts = store.ask(&["alert", "ls", "--format", "{{.Message}}: {{.Hint}}"])?;
         Ok(alerts.contains("and so has node").then_some(alerts))
     })?;
     assert_has(&alerts, "has returned with an older disk");
