@@ -179,7 +179,7 @@ const KEYS: &[Key] = &[
     added("userns_mode", run::setting, "`host` needs `--allow host-namespaces`"),
     added("uts", run::setting, "`host` needs `--allow host-namespaces`"),
     both("volumes", mounts::volumes, ""),
-    loaded("volumes_from", "only the volumes that the other service has in the file, which must have one"),
+    loaded("volumes_from", "only volumes in the file; the other service must have one"),
     both("working_dir", container::setting, ""),
 ];
 
