@@ -213,6 +213,11 @@ impl Supervisor {
     /// Closes the ports, and retires the proxy.
     pub fn stop(&mut self) {
         retire_all(&self.dir);
+
+        // A proxy notices its retirement only a moment later, and a successor may need the ports.
+        for name in proxy_names(&self.dir) {
+            let _it_may_just_end = call(&self.dir, &name, &Call::Listen(Vec::new()), &[]);
+        }
         self.listeners.clear();
         self.applied = None;
     }
