@@ -220,10 +220,10 @@ fn each_release_ends_whole_and_half_a_rollback_is_noticed() {
 #[test]
 fn snapshots_precede_the_new_image_and_return_only_to_stopped_services() {
     let text = scenario!(upgrades_are_undone_with_their_data);
-    assert!(text.contains("seed 38\n"));
+    assert!(text.contains("seed 39\n"));
 
     // The faults of a single seed can defeat all four undos.
-    let variants = || (38..46).map(|seed| text.replace("seed 38\n", &format!("seed {seed}\n")));
+    let variants = || (38..46).map(|seed| text.replace("seed 39\n", &format!("seed {seed}\n")));
     assert!(variants().any(|text| run(&text, &text).contains_key("snapshot restored")));
 
     for (bug, rule) in [(Bug::StartBeforeSnapshot, "D5"), (Bug::RestoreWhileRunning, "D6")] {

@@ -273,9 +273,12 @@ fn a_deployment_does_not_give_privileges_to_the_image_that_a_deployer_chose() ->
         "as ci service create -d --name shop_agent --label com.docker.stack.namespace=shop \
          --label com.docker.stack.image=busybox other.test/own",
     )?;
-    let deploy = "root stack deploy --detach --resolve-image changed -c agent.yaml shop";
-    site.refuses(deploy, "may come from a deployer")?;
-    site.ok(&format!("root service rm shop_agent; {deploy}")).map(drop)
+
+    // An update keeps that image, and a deploy gives the service the image of its file.
+    let update = "root service update -d --mount-add type=bind,src=/srv,dst=/host shop_agent";
+    site.refuses(update, "may come from a deployer")?;
+    site.ok("root stack deploy --detach --resolve-image changed -c agent.yaml shop")?;
+    site.eventually("root service ls --format {{.Image}} | grep busybox").map(drop)
 }
 
 #[test]
