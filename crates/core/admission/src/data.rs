@@ -31,19 +31,18 @@ pub(super) fn left(before: &State, after: &State, change: &ServiceChange<'_>) ->
 /// Returns the data that is lost because the change replaces or removes a task on a stock engine.
 pub(super) fn dropped(before: &State, change: &ServiceChange<'_>) -> Option<Effect> {
     let (old, new) = change.old.zip(change.new)?;
-    if !image_volume::are_kept(new) {
+    let is_stopped =
+        new.options.stopped.is_some() || new.mode == ServiceMode::Replicated { replicas: 0 };
+    let ends_tasks = is_stopped || stock_engines::replaces_tasks(old, new);
+    if !image_volume::are_kept(new) || (!ends_tasks && old.mode == new.mode) {
         return None;
     }
 
     let service = before.services().by_name(change.name).next()?;
     let data = stock_engines::data_of(before, service.id)?;
 
-    let is_stopped = |spec: &ServiceSpec| {
-        spec.options.stopped.is_some() || spec.mode == ServiceMode::Replicated { replicas: 0 }
-    };
-    // Only a single replica waits for the container of an ended task.
-    let ends_wait = !data.task.is_runnable() && old.mode != new.mode;
-    if !(stock_engines::replaces_tasks(old, new) || is_stopped(new) || ends_wait) {
+    // More replicas leave a running task alone, but only a single one waits for an ended task.
+    if !ends_tasks && data.task.is_runnable() {
         return None;
     }
 
